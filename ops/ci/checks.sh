@@ -9,6 +9,13 @@ declare -A background_pids
 
 step() { printf '\n== %s (%ss)\n' "$1" "$SECONDS"; }
 
+# Runs the command after the name $1, and records its wall, user and system seconds.
+timed() {
+    local TIMEFORMAT="%R %U %S $1" status=0
+    { time "${@:2}" >>"$logs/$1.log" 2>&1 || status=$?; } 2>>"$logs/checks.times"
+    return "$status"
+}
+
 # Runs the command after the name $1, and shows its output meanwhile.
 check() {
     local log=$logs/$1.log
@@ -18,13 +25,14 @@ check() {
     (
         local shell=$BASHPID
         tail --lines=+1 --follow --sleep-interval=0.1 --pid="$shell" "$log" &
-        "${@:2}" >>"$log" 2>&1 || exit
+        timed "$@" || exit
     ) | cat || failed_logs+=("$log")
 }
 
 # Starts the command after the name $1 in the background.
 start() {
-    "${@:2}" >"$logs/$1.log" 2>&1 &
+    : >"$logs/$1.log"
+    timed "$@" &
     background_pids[$1]=$!
 }
 

@@ -42,6 +42,7 @@ function read_log(path,    earlier, lines, last, place) {
 
 # `test` is the failure whose captured output is being read, and `current` is the one that receives the next lines.
 function read_line() {
+    if (/^test /) sub(/ <[0-9.]+s>$/, "")
     if (/^test .* \.\.\. FAILED$/) {
         gsub(/^test |( - (should panic|compile|compile fail))? \.\.\. FAILED$/, "")
         failure($0)

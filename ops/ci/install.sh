@@ -4,6 +4,8 @@
 set -euo pipefail
 
 packages=(prometheus curl iproute2 iptables chromium chromium-driver buildah jq procps shellcheck systemd postgresql pgbouncer)
+# CI links librdkafka with the system's OpenSSL.
+packages+=(libssl-dev pkg-config)
 python3 -c 'import ensurepip, venv' 2>/dev/null || packages+=(python3-venv)
 
 # Debian 12 packages none of Helm, Compose 2, mdBook, lychee and cargo-deny.

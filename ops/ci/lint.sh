@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Lints Python and JavaScript, and checks the types of all but the tests. Installs its tools in target/lint, and
-# those of the TypeScript client in its folder. Also lints Go and Java, with the tools and libraries of `sdks.sh`.
+# those of the TypeScript client in its folder. Also lints the shell scripts of CI.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 tools=$PWD/target/lint
@@ -28,15 +28,4 @@ tsc --project "$tools"
 npm install --prefix sdk/typescript --silent --no-audit --no-fund --no-package-lock --ignore-scripts
 tsc --project sdk/typescript/test
 
-export PATH=$PWD/target/go/bin:$PATH CGO_ENABLED=0
-for module in samples/services/go tests/e2e/services/go; do
-    diff /dev/null <(gofmt -d "$module" 2>&1)
-    go vet -C "$module" ./...
-done
-# The two excluded kinds of warning concern the SDK's annotation processor and its libraries.
-rm -rf "$tools/classes"
-files 'samples/services/*.java' 'tests/e2e/services/*.java' |
-    xargs -0 javac -proc:full --release 17 -Xlint:all,-processing,-classfile -Werror -d "$tools/classes" \
-        --class-path 'samples/services/java/target/dependency/*'
-
-shellcheck .ci/run ops/ci/*.sh ops/manual/build.sh
+shellcheck -x .ci/run ops/ci/*.sh ops/manual/build.sh

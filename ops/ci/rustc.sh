@@ -42,4 +42,11 @@ fi
 if $is_ours && [ "$HOSTTYPE" = x86_64 ]; then
     flags+=(-C 'link-arg=-Wl,--threads=1,-O0,--build-id=none')
 fi
-exec "${compiler[@]}" "${arguments[@]}" "${flags[@]}"
+
+kind=program
+! $is_library || kind=library
+[[ " $* " != *" --test "* ]] || kind=tests
+TIMEFORMAT="%R %U %S $package: ${CARGO_CRATE_NAME:-probe} ($kind)"
+# Cargo's job server owns some low descriptors, so the shell picks a free one.
+exec {errors}>&2
+{ time "${compiler[@]}" "${arguments[@]}" "${flags[@]}" 2>&"$errors"; } 2>>"${COMPILATION_TIMES:-/dev/null}"

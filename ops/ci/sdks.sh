@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs Restate's SDKs, and builds the services in `samples/services` and `tests/e2e/services`. Needs Python 3 with
 # `venv`, npm, a JDK and Maven, and installs missing ones on Debian and Ubuntu. A missing Go needs micromamba.
+# The argument `scripts` selects Python and TypeScript. `compiled` then adds Go, Java, Rust and the Lambda emulator.
 set -euo pipefail
 cd "$(dirname "$0")/../../samples/services"
 
@@ -17,41 +18,57 @@ if [ "${#missing[@]}" -gt 0 ]; then
     as_root env DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends "${missing[@]}"
 fi
 
-[ -x python/.venv/bin/hypercorn ] || python3 -m venv python/.venv
-python/.venv/bin/pip install --quiet --disable-pip-version-check -r python/requirements.txt 'restate-sdk[client]==1.3.0' \
-    opentelemetry-proto==1.46.2 awslambdaric==4.2.3
-# AWS ships its Lambda emulator inside the wheel of the SAM command, whose other files and dependencies are not needed.
-emulator=python/.venv/bin/aws-lambda-rie
-if [ ! -x "$emulator" ]; then
-    wheels=$(mktemp -d)
-    python/.venv/bin/pip download --quiet --disable-pip-version-check --no-deps --dest "$wheels" aws-sam-cli==1.170.0
-    python3 -m zipfile --extract "$wheels"/*.whl "$wheels"
-    install "$wheels/samcli/local/rapid/aws-lambda-rie-${HOSTTYPE/aarch64/arm64}" "$emulator"
-    rm -r "$wheels"
-fi
-npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock
-# The tests also use axe-core, the clients, the `restate` command and Restate's server. Their install scripts only report
-# telemetry, so scripts are off.
-SCARF_ANALYTICS=false npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock --no-save --ignore-scripts \
-    @restatedev/restate-sdk-clients@1.17.2 @restatedev/restate@1.7.12 axe-core@4.14.1 @durable-streams/client@0.2.7 \
-    @restatedev/restate-server@1.8.1
-typescript/node_modules/.bin/node --version
-for package in rust ../../tests/e2e/services/rust; do
-    CARGO_PROFILE_DEV_DEBUG=false cargo build --quiet --manifest-path "$package/Cargo.toml" --target-dir rust/target
-done
+install_scripts() {
+    [ -x python/.venv/bin/hypercorn ] || python3 -m venv python/.venv
+    python/.venv/bin/pip install --quiet --disable-pip-version-check -r python/requirements.txt 'restate-sdk[client]==1.3.0' \
+        opentelemetry-proto==1.46.2 awslambdaric==4.2.3
+    npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock
+    # The tests also use axe-core, the clients, the `restate` command and Restate's server. Their install scripts only report
+    # telemetry, so scripts are off.
+    SCARF_ANALYTICS=false npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock --no-save --ignore-scripts \
+        @restatedev/restate-sdk-clients@1.17.2 @restatedev/restate@1.7.12 axe-core@4.14.1 @durable-streams/client@0.2.7 \
+        @restatedev/restate-server@1.8.1
+    typescript/node_modules/.bin/node --version
+}
 
-# Debian 12's Go is too old for the SDK. `lint.sh` uses the same toolchain and settings, so it shares the build cache.
-toolchain=$(realpath -m ../../target/go)
-export PATH=$toolchain/bin:$PATH CGO_ENABLED=0
-if ! go list -C go -m >/dev/null 2>&1; then
-    micromamba create --quiet --yes --prefix "$toolchain" --channel conda-forge 'go>=1.25'
-fi
-for module in go ../../tests/e2e/services/go; do
-    go build -C "$module" -o "$PWD/go/target/" ./...
-done
+install_compiled() {
+    # AWS ships its Lambda emulator inside the wheel of the SAM command, whose other files and dependencies are not needed.
+    emulator=python/.venv/bin/aws-lambda-rie
+    if [ ! -x "$emulator" ]; then
+        wheels=$(mktemp -d)
+        python/.venv/bin/pip download --quiet --disable-pip-version-check --no-deps --dest "$wheels" aws-sam-cli==1.170.0
+        python3 -m zipfile --extract "$wheels"/*.whl "$wheels"
+        install "$wheels/samcli/local/rapid/aws-lambda-rie-${HOSTTYPE/aarch64/arm64}" "$emulator"
+        rm -r "$wheels"
+    fi
 
-# Maven keeps the libraries of earlier versions, which would shadow the current ones.
-rm -rf java/target
-mvn --batch-mode --quiet --strict-checksums --file java compile
-javac -proc:full --release 17 -Xlint:none --class-path 'java/target/dependency/*' -d java/target/classes \
-    ../../tests/e2e/services/java/probe/*.java
+    for package in rust ../../tests/e2e/services/rust; do
+        CARGO_PROFILE_DEV_DEBUG=false cargo build --quiet --manifest-path "$package/Cargo.toml" --target-dir rust/target
+    done
+
+    # Debian 12's Go is too old for the SDK. `lint-services.sh` uses the same toolchain and settings, so it shares the build cache.
+    toolchain=$(realpath -m ../../target/go)
+    export PATH=$toolchain/bin:$PATH CGO_ENABLED=0
+    if ! go list -C go -m >/dev/null 2>&1; then
+        micromamba create --quiet --yes --prefix "$toolchain" --channel conda-forge 'go>=1.25'
+    fi
+    for module in go ../../tests/e2e/services/go; do
+        go build -C "$module" -o "$PWD/go/target/" ./...
+    done
+
+    # Maven keeps the libraries of earlier versions, which would shadow the current ones.
+    rm -rf java/target
+    mvn --batch-mode --quiet --strict-checksums --file java compile
+    javac -proc:full --release 17 -Xlint:none --class-path 'java/target/dependency/*' -d java/target/classes \
+        ../../tests/e2e/services/java/probe/*.java
+}
+
+case ${1:-} in
+    scripts) install_scripts ;;
+    compiled) install_compiled ;;
+    '')
+        install_scripts
+        install_compiled
+        ;;
+    *) echo "usage: $0 [scripts | compiled]" >&2 && exit 2 ;;
+esac

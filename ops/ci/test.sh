@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests checks.sh and failures.awk with stand-in commands, and the wrappers of rustc and rustdoc with small crates.
+# Tests the scripts of CI with stand-in commands and small crates.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 work=$(mktemp -d)
@@ -7,7 +7,7 @@ trap 'rm -rf "$work"' EXIT
 
 # Fails with the output of a Rust test program in which the named tests have panicked.
 rust_tests() {
-    printf 'test %s ... FAILED\n' "$@"
+    printf 'test %s ... FAILED <0.010s>\n' "$@"
     printf '\nfailures:\n\n'
     for name in "$@"; do
         printf '%s\n' "---- $name stdout ----" "error: printed by the test" \
@@ -48,6 +48,40 @@ expect_end 'check many rust_tests t{1..20}' \
     'FAILED t'{1..17}" $panic" 'FAILED 3 more: t18, t19, t20' 'FAILED checks: many' 'exit 1'
 # The process that this check leaves behind lives as long as the script.
 expect_end 'leak() { tail --follow --pid=$$ /dev/null & }; check leak leak; echo ended' ended 'exit 0'
+
+# A mistake in the runner would silently drop tests.
+echo '#[test] fn quick() {} #[test] fn slow() {} #[test] fn slow_start() {} mod big { #[test] fn one() {} }' >"$work/tiers.rs"
+rustc --test "$work/tiers.rs" -o "$work/listed-1"
+cp "$work/listed-1" "$work/unlisted-1"
+printf '%s\n' '# listed quick' 'listed slow' 'listed big::*' >"$work/tiers.txt"
+# The program $2 must run exactly the tests $3 in the tier $1.
+expect_tests() {
+    TIER=$1 TIER_LIST=$work/tiers.txt STARTED=$work/started "$here/runner.sh" "$work/$2-1" >"$work/tiers.log"
+    diff <(echo "$3") <(awk '/^test .* ok </ { print $2 }' "$work/tiers.log" | LC_ALL=C sort | xargs)
+}
+expect_tests first listed 'quick slow_start'
+expect_tests first listed ''
+expect_tests second listed 'big::one slow'
+expect_tests second unlisted ''
+expect_tests first unlisted 'big::one quick slow slow_start'
+
+rm "$work"/*.log
+echo 'test a::long ... ok <61.2s>' >"$work/tests.log"
+echo '9.1 5.2 2.1 sim: sim (library)' >"$work/compilations.times"
+bash "$here/times.sh" "$work" "$work" | tr --squeeze-repeats ' ' >"$work/output"
+for row in '[0-9]* [0-9]* early' '[0-9]* [0-9]* silent' '7 9 sim: sim (library)' '61 a::long'; do
+    grep -x " $row" "$work/output"
+done
+
+# Adds the file $2 to the build folder for the optimised crates $1, and lists the files of all build folders.
+cached_files() {
+    # shellcheck disable=SC2016
+    XDG_CACHE_HOME=$work OPTIMIZED=$1 bash "$here/cached.sh" sh -c 'install -D /dev/null "$CARGO_TARGET_DIR/$0"' "$2"
+    basename --multiple "$work"/abide-ci/*/* | xargs
+}
+[ "$(cached_files tokio a)" = a ]
+[ "$(cached_files tokio b)" = 'a b' ]
+[ "$(cached_files hyper c)" = c ]
 
 # A wrong flag of the wrapper would silently drop our debug assertions.
 mkdir "$work/src"

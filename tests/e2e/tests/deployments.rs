@@ -396,7 +396,12 @@ async fn remote_flow_survives_leader_loss() {
 
 #[tokio::test]
 async fn every_operation_works_in_every_mode_and_version() {
-    check_operations(&[Sdk::TypeScript, Sdk::Python, Sdk::Rust], &[5, 6, 7]).await;
+    check_operations(&[Sdk::TypeScript, Sdk::Python], &[5, 6, 7]).await;
+}
+
+#[tokio::test]
+async fn every_operation_works_with_rust_sdk() {
+    check_operations(&[Sdk::Rust], &[5, 6, 7]).await;
 }
 
 #[tokio::test]

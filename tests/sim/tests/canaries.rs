@@ -6,15 +6,34 @@ use sim::{Canary, aim};
 /// The first seed usually finds the bug. The others allow for changes in timing.
 const SEEDS: u64 = 8;
 
-/// Defines one test per group. A canary without an invariant breaks several, and the seed decides which comes first.
+struct CanaryCase {
+    name: &'static str,
+    /// Empty if the canary breaks several invariants, so that the seed decides which comes first.
+    expected: &'static [Invariant],
+}
+
+/// Defines two tests per group, because the first tier of CI runs only the first canary of each.
 macro_rules! canaries {
-    ($($(#[$attribute:meta])* $test:ident { $($name:literal $(=> $invariant:expr)?,)* })*) => {
+    ($($(#[$attribute:meta])* $group:ident { $($name:literal $(=> $invariant:expr)?,)* })*) => {
         const TESTED: &[&str] = &[$($($name,)*)*];
         $(
-            #[test]
-            $(#[$attribute])*
-            fn $test() {
-                $(assert_detected($name, &[$($invariant)?]);)*
+            mod $group {
+                use super::*;
+
+                const CASES: &[CanaryCase] = &[$(CanaryCase { name: $name, expected: &[$($invariant)?] },)*];
+
+                #[test]
+                $(#[$attribute])*
+                fn first_canary() {
+                    assert_detected(&CASES[0]);
+                }
+
+                #[test]
+                $(#[$attribute])*
+                fn other_canaries() {
+                    assert!(CASES.len() > 1, "a single canary belongs to another group");
+                    CASES[1..].iter().for_each(assert_detected);
+                }
             }
         )*
     };
@@ -50,17 +69,15 @@ canaries! {
         "ignore-abort" => I22Stopped,
         "orders-have-terms" => I4EffectOnce,
     }
-    early_steps_are_detected {
-        "skip-save" => I44EagerSteps,
-    }
     hold_bugs_are_detected {
         "ignore-pause" => I45Paused,
         "blame-kills" => I46NoFalseHolds,
         "queue-held" => I4EffectOnce,
     }
-    early_timers_are_detected {
+    early_timers_and_steps_are_detected {
         "early-timers" => I13Timers,
         "clocks-agree" => I13Timers,
+        "skip-save" => I44EagerSteps,
     }
     repeated_requests_are_detected {
         "skip-recent" => I4EffectOnce,
@@ -139,7 +156,7 @@ canaries! {
     }
 }
 
-fn assert_detected(name: &str, expected: &[Invariant]) {
+fn assert_detected(&CanaryCase { name, expected }: &CanaryCase) {
     let canary = name.parse().expect("the canary exists");
     let found = (0..SEEDS).find_map(|seed| Some((seed, aim(seed, canary, true).violation?)));
     let (seed, violation) = found.unwrap_or_else(|| panic!("{name} survived {SEEDS} seeds"));

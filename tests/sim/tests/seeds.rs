@@ -1,4 +1,4 @@
-//! A fixed range of random scenarios. `.ci/run` continues the range.
+//! A fixed range of random scenarios. `.ci/run --all` continues the range.
 
 use std::process::Command;
 

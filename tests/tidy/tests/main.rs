@@ -13,3 +13,4 @@ mod packages;
 mod repository;
 mod rules;
 mod targets;
+mod tiers;

@@ -9,13 +9,13 @@ use serde_json::Value;
 use crate::repository::{metadata, root, tracked};
 
 /// Returns the targets of all packages, as `cargo metadata` describes them.
-fn targets() -> Vec<Value> {
+pub(crate) fn targets() -> Vec<Value> {
     let metadata = metadata();
     let packages = metadata["packages"].as_array().unwrap();
     packages.iter().flat_map(|package| package["targets"].as_array().unwrap().clone()).collect()
 }
 
-fn source_files(target: &Value) -> BTreeSet<PathBuf> {
+pub(crate) fn source_files(target: &Value) -> BTreeSet<PathBuf> {
     let first = Path::new(target["src_path"].as_str().unwrap());
     let mut files = BTreeSet::new();
     add_module(first, first.parent().unwrap(), &mut files);
