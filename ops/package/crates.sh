@@ -5,7 +5,7 @@ mkdir -p "${1:?usage: $0 PROJECT}"
 project=$(cd "$1" && pwd)
 config=$project/.cargo/config.toml
 marker="# Written by Abide's crates.sh."
-if [ -e "$config" ] && grep -qvE "^($marker|\[patch.crates-io\]|abide[a-z-]* = .*)\$" "$config"; then
+if [ -e "$config" ] && grep -qvE "^($marker|\[patch.crates-io\]|(abide[a-z-]*|protobuf-build) = .*)\$" "$config"; then
     echo "error: $config has other settings; move it away, run this again, and merge the two files" >&2
     exit 2
 fi
@@ -13,8 +13,11 @@ fi
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
 # The project's first build compiles the packages, so cargo need not verify them here.
-cargo package --quiet --locked --no-verify --allow-dirty --package 'abide*' \
-    --manifest-path "$(dirname "$0")/../../Cargo.toml" --target-dir "$stage"
+# `protobuf-build` is packaged alone, because it has the name of a published crate.
+for packages in 'abide*' protobuf-build; do
+    cargo package --quiet --locked --no-verify --allow-dirty --package "$packages" \
+        --manifest-path "$(dirname "$0")/../../Cargo.toml" --target-dir "$stage"
+done
 
 mkdir -p "$project/.cargo"
 printf '%s\n[patch.crates-io]\n' "$marker" >"$config"

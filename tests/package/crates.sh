@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Checks that a program on the packaged crates compiles without our lock file and without warnings.
+# Checks that a program on the packaged crates compiles without our lock file, protoc or warnings.
 # With --all, it also builds and runs that program, and builds the command's crates.
 set -euo pipefail
 repository=$(cd "$(dirname "$0")/../.." && pwd)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$repository/target}")/outside
-export CARGO_TARGET_DIR RUSTFLAGS="${RUSTFLAGS:-} -D warnings"
+export CARGO_TARGET_DIR PROTOC=/nonexistent RUSTFLAGS="${RUSTFLAGS:-} -D warnings"
 mkdir "$work/abide"
 git -C "$repository" ls-files -z | tar -C "$repository" --null -T - -c | tar -x -C "$work/abide"
 cd "$work/abide"
@@ -29,7 +29,7 @@ fi
 
 # The command needs the remaining packages. Their dependencies take ten minutes to build, so by default they are only resolved.
 cargo add --quiet abide-cli --path vendor/abide-cli
-diff <(ls vendor) <(cargo tree --quiet --prefix none | grep -o '^abide[a-z-]*' | sort -u)
+diff <(ls vendor) <(cargo tree --quiet --prefix none | grep -oE '^(abide[a-z-]*|protobuf-build)' | sort -u)
 if [ "${1:-}" = --all ]; then
     cargo build --quiet
 fi

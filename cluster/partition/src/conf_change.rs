@@ -71,14 +71,15 @@ impl MemberStep {
 mod tests {
     use super::*;
 
+    const STORED: [u8; 18] = [8, 2, 18, 2, 16, 5, 18, 4, 8, 2, 16, 6, 18, 4, 8, 1, 16, 7];
+
     fn steps(change: &ConfChangeV2) -> Vec<(ConfChangeType, u64)> {
         change.changes.iter().map(|step| (step.change_type, step.node_id)).collect()
     }
 
     #[test]
     fn decode_stored_bytes_returns_the_change() {
-        let bytes = [8, 2, 18, 2, 16, 5, 18, 4, 8, 2, 16, 6, 18, 4, 8, 1, 16, 7];
-        let joint = decode(EntryType::EntryConfChangeV2, &bytes).unwrap();
+        let joint = decode(EntryType::EntryConfChangeV2, &STORED).unwrap();
         assert_eq!(joint.transition, ConfChangeTransition::Explicit);
         let expected =
             [(ConfChangeType::AddNode, 5), (ConfChangeType::AddLearnerNode, 6), (ConfChangeType::RemoveNode, 7)];
@@ -87,6 +88,13 @@ mod tests {
         assert!(decode(EntryType::EntryConfChangeV2, &[]).unwrap().leave_joint());
         let simple = decode(EntryType::EntryConfChange, &[16, 1, 24, 9]).unwrap();
         assert_eq!(steps(&simple), [(ConfChangeType::RemoveNode, 9)]);
+    }
+
+    /// Raft encodes these entries with generated code, so their bytes depend on our `protobuf-build`.
+    #[test]
+    fn change_encoded_by_raft_has_the_stored_bytes() {
+        let joint = decode(EntryType::EntryConfChangeV2, &STORED).unwrap();
+        assert_eq!(protobuf::Message::write_to_bytes(&joint).unwrap(), STORED);
     }
 
     #[test]
