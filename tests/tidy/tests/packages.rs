@@ -1,5 +1,7 @@
 //! Checks the manifests and versions of the packages.
 
+use crate::repository::read;
+
 const MANIFEST: &str = include_str!("../../../Cargo.toml");
 const LOCK: &str = include_str!("../../../Cargo.lock");
 
@@ -18,19 +20,24 @@ fn requirements_equal_locked_versions() {
 }
 
 #[test]
-fn chart_and_compose_name_the_current_version() {
+fn packages_and_pages_name_the_current_version() {
+    let places = [
+        ("CHANGELOG.md", "\n## VERSION ("),
+        ("README.md", "at version VERSION "),
+        ("ops/manual/src/guides/browsers.md", "abide-client-VERSION.tgz"),
+        ("ops/manual/src/start/comparison.md", "at version VERSION "),
+        ("ops/manual/src/start/install.md", "abide-cli-VERSION-linux"),
+        ("ops/manual/src/start/install.md", "abide_cli-VERSION-"),
+        ("ops/manual/src/start/install.md", "FROM abide:VERSION\n"),
+        ("ops/openapi.json", "\"version\": \"VERSION\""),
+        ("ops/package/compose.yaml", "image: abide:VERSION\n"),
+        ("ops/package/helm/Chart.yaml", "\nversion: VERSION\nappVersion: VERSION\n"),
+        ("sdk/typescript/package.json", "\"version\": \"VERSION\""),
+    ];
     let version = env!("CARGO_PKG_VERSION");
-    assert!(include_str!("../../../ops/package/helm/Chart.yaml").contains(&format!("appVersion: {version}\n")));
-    assert!(include_str!("../../../ops/package/compose.yaml").contains(&format!("image: abide:{version}\n")));
-}
-
-#[test]
-fn npm_package_and_its_guide_name_the_current_version() {
-    let version = env!("CARGO_PKG_VERSION");
-    assert!(include_str!("../../../sdk/typescript/package.json").contains(&format!("\"version\": \"{version}\"")));
-    assert!(
-        include_str!("../../../ops/manual/src/guides/browsers.md").contains(&format!("abide-client-{version}.tgz"))
-    );
+    let outdated: Vec<_> =
+        places.iter().filter(|(file, text)| !read(file).contains(&text.replace("VERSION", version))).collect();
+    assert!(outdated.is_empty(), "these places lack {version}: {outdated:#?}");
 }
 
 #[test]
