@@ -1,4 +1,4 @@
-//! The route table of the admin API. It generates the OpenAPI description and lists the known query parameters.
+//! The route table of the admin API. Access checks, query checks and the OpenAPI description follow it.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
@@ -26,6 +26,17 @@ pub struct Route {
     pub path: &'static str,
     /// The role that a caller needs while `auth.required` is set. Health checks need none.
     pub role: Option<Role>,
+    /// Whether every verified caller may use the route, regardless of `role`.
+    pub allows_any_role: bool,
+    /// Whether a node without a quorum serves this `view` route to the tokens that it last knew.
+    pub is_diagnosis: bool,
+    /// Whether this `view` route shows payloads to higher roles. The audit log then records their requests.
+    pub has_payloads: bool,
+    /// Whether roles below `read` receive the response without payload fields. Descriptions of code and settings opt
+    /// out, because they use the same field names for other data.
+    pub is_redacted: bool,
+    /// The body fields that the audit entry of a change records. None may hold a payload or a secret.
+    pub audited_fields: &'static [&'static str],
     /// The summary of the operation.
     pub about: &'static str,
     /// The names and descriptions of the query parameters.
@@ -76,24 +87,43 @@ const INDEX_QUERY: &[(&str, &str)] = &[
 
 const EDIT_STATUSES: &[(u16, &str)] = &[(200, "The edit is applied"), (202, "The edit is still queued")];
 
+// The audited fields that several routes share.
+const TOKEN: &[&str] = &["name", "role", "expires", "claims", "services", "key_prefixes"];
+const DEPLOYMENT: &[&str] = &["uri", "arn", "assume_role_arn", "dry_run", "force", "deployment_ids"];
+const RULE: &[&str] = &["pattern", "limits", "disabled"];
+const SUBSCRIPTION: &[&str] = &["source", "sink", "id", "to", "partition"];
+const HOLD: &[&str] = &["service", "key", "handler", "invocation"];
+const INDEX: &[&str] = &["fields", "counted", "public"];
+/// `as_of` comes first, because a long key would push later fields out of the entry.
+const SERVICE: &[&str] = &["as_of", "key", "object_key", "public"];
+const SCHEDULE: &[&str] = &["service", "key", "handler"];
+const CLUSTER: &[&str] = &["value", "node", "partition"];
+const QUOTA: &[&str] = &["requests_per_second", "stored_bytes"];
+
 /// All routes, by topic.
 pub const ROUTES: &[Route] = &[
     open("/health", "Check that the node is ready").answers(of::<Health>),
     open("/live", "Check that the process responds"),
     open("/ready", "Check that requests would succeed"),
-    get("/version", View, "Get the build version and the supported API versions").answers(of::<Version>),
-    get("/metrics", View, "Get metrics in the Prometheus text format"),
-    get("/openapi", View, "Get this OpenAPI description"),
-    get("/now", View, "Get current problems and activity").answers(of::<Now>),
+    get("/version", View, "Get the build version and the supported API versions")
+        .without_quorum()
+        .answers(of::<Version>),
+    get("/metrics", View, "Get metrics in the Prometheus text format").without_quorum(),
+    get("/openapi", View, "Get this OpenAPI description").unredacted(),
+    get("/now", View, "Get current problems and activity").without_quorum().answers(of::<Now>),
     // Access.
-    get("/whoami", View, "Get the caller's identity; the role `invoke` suffices too").answers(of::<Whoami>),
+    get("/whoami", View, "Get the caller's identity; the role `invoke` suffices too")
+        .without_quorum()
+        .any_role()
+        .answers(of::<Whoami>),
     get("/tokens", Admin, "List tokens").answers(of::<Tokens>),
     post("/tokens", Admin, "Create a token")
+        .audits(TOKEN)
         .statuses(&[(201, "Created; only this response contains the secret")])
         .takes(of::<TokenBody>)
         .answers(of::<CreatedToken>),
     get("/tokens/{name}", Admin, "Get a token").answers(of::<TokenDetails>),
-    delete("/tokens/{name}", Admin, "Revoke a token").answers(of::<TokenDetails>),
+    delete("/tokens/{name}", Admin, "Revoke a token").audits(TOKEN).answers(of::<TokenDetails>),
     delete("/auth", Admin, "Stop requiring tokens, once no node has `auth.required`").statuses(&[(204, "Turned off")]),
     post("/auth/rotate-key", Admin, "Replace the session key, which ends all UI sessions and query tokens")
         .statuses(&[(204, "Replaced")]),
@@ -101,6 +131,7 @@ pub const ROUTES: &[Route] = &[
         .query(&[("name", "List only the requests of this identity"), LIMIT, AFTER])
         .answers(of::<Audit>),
     get("/history", View, "Get the rates, errors and latency of handlers")
+        .without_quorum()
         .query(&[
             ("range", "The length of the range, up to `6h`; `1h` by default"),
             ("until", "The end of the range; now by default"),
@@ -114,48 +145,65 @@ pub const ROUTES: &[Route] = &[
     // Quotas.
     get("/quotas", View, "List quotas with their usage").answers(of::<Quotas>),
     get("/quotas/{kind}/{name}", View, "Get the quota of a `token` or `service`").answers(of::<Quota>),
-    put("/quotas/{kind}/{name}", Admin, "Create or replace a quota").takes(of::<QuotaBody>).answers(of::<Quota>),
-    delete("/quotas/{kind}/{name}", Admin, "Remove a quota").answers(of::<Quota>),
+    put("/quotas/{kind}/{name}", Admin, "Create or replace a quota")
+        .audits(QUOTA)
+        .takes(of::<QuotaBody>)
+        .answers(of::<Quota>),
+    delete("/quotas/{kind}/{name}", Admin, "Remove a quota").audits(QUOTA).answers(of::<Quota>),
     // Services.
-    get("/services", View, "List services").answers(of::<Services>),
-    get("/services/{name}", View, "Get a service").answers(of::<Service>),
+    get("/services", View, "List services").unredacted().answers(of::<Services>),
+    get("/services/{name}", View, "Get a service").unredacted().answers(of::<Service>),
     patch("/services/{name}", Admin, "Override the options of a deployed service until its next registration")
+        .audits(SERVICE)
         .takes(of::<ServiceChange>)
         .answers(of::<Service>),
-    get("/services/{name}/openapi", View, "Get the OpenAPI description of a service"),
-    get("/services/{name}/handlers", View, "List the handlers of a service").answers(of::<Handlers>),
-    get("/services/{name}/handlers/{handler}", View, "Get a handler").answers(of::<Handler>),
+    get("/services/{name}/openapi", View, "Get the OpenAPI description of a service").unredacted(),
+    get("/services/{name}/handlers", View, "List the handlers of a service").unredacted().answers(of::<Handlers>),
+    get("/services/{name}/handlers/{handler}", View, "Get a handler").unredacted().answers(of::<Handler>),
     post("/services/{name}/handlers/{handler}/invoke", Operate, "Invoke a public or private handler")
+        .audits(SERVICE)
         .query(&[("wait", "Wait this long for the result, up to `1m`"), IDEMPOTENCY_KEY])
         .takes(of::<InvokeBody>)
         .answers(of::<Invoked>),
     // Holds.
     get("/holds", View, "List paused, quarantined and stuck code, and the calls that block threads")
+        .without_quorum()
         .answers(of::<Holds>),
-    post("/holds/pause", Operate, "Pause a service, a handler or a key").takes(of::<PauseBody>).answers(of::<Hold>),
+    post("/holds/pause", Operate, "Pause a service, a handler or a key")
+        .audits(HOLD)
+        .takes(of::<PauseBody>)
+        .answers(of::<Hold>),
     post("/holds/resume", Operate, "End the holds within a scope")
+        .audits(HOLD)
         .query(&[("force", "`true` also ends the pauses of an import, although data is missing")])
         .takes(of::<ResumeBody>)
         .answers(of::<Resumed>),
     // Deployments.
-    get("/deployments", View, "List deployments, newest first").answers(of::<Deployments>),
+    get("/deployments", View, "List deployments, newest first").unredacted().answers(of::<Deployments>),
     post("/deployments", Admin, "Register a deployment and route new invocations to it")
+        .audits(DEPLOYMENT)
         .statuses(&[(200, "Already registered"), (201, "Registered, or would be in a dry run")])
         .takes(of::<DeploymentBody>)
         .answers(of::<Deployment>),
-    get("/deployments/{id}", View, "Get a deployment").answers(of::<Deployment>),
+    get("/deployments/{id}", View, "Get a deployment").unredacted().answers(of::<Deployment>),
     patch("/deployments/{id}", Admin, "Change the address or request options of a deployment")
+        .audits(DEPLOYMENT)
         .takes(of::<DeploymentChange>)
         .answers(of::<Deployment>),
     delete("/deployments/{id}", Admin, "Remove a deployment")
+        .audits(DEPLOYMENT)
         .statuses(&[(202, "Removed")])
         .query(&[("force", "`true` removes it even if invocations need it")]),
     post("/deployments/bulk-delete", Admin, "Remove several deployments")
+        .audits(DEPLOYMENT)
         .takes(of::<DeploymentRemoval>)
         .answers(of::<DeploymentsRemoved>),
     get("/imports", Admin, "List the unfinished work of an import as protobuf, for `abide import`").query(&[AFTER]),
     post("/imports", Admin, "Store data from Restate as protobuf, for `abide import`").statuses(&[(204, "Stored")]),
+    // SQL checks the role for each column itself, and streams its response.
     post("/query", View, "Run a read-only SQL statement; payload columns need the role `read`")
+        .with_payloads()
+        .unredacted()
         .query(&[
             ("format", "`arrow`, `json` or `table`; overrides `Accept`"),
             ("read", "`linear` (default), `bounded=500ms` or `stale`"),
@@ -164,6 +212,7 @@ pub const ROUTES: &[Route] = &[
     // Kafka.
     get("/kafka-clusters", View, "List Kafka clusters").answers(of::<KafkaClusters>),
     post("/kafka-clusters", Admin, "Add a Kafka cluster")
+        .audits(&["name"])
         .statuses(&[(201, "Added")])
         .takes(of::<KafkaClusterBody>)
         .answers(of::<KafkaCluster>),
@@ -171,34 +220,43 @@ pub const ROUTES: &[Route] = &[
         .query(&[("include_subscriptions", "`true` adds its subscriptions")])
         .answers(of::<KafkaCluster>),
     patch("/kafka-clusters/{name}", Admin, "Replace the properties of a Kafka cluster")
+        .audits(&["name"])
         .takes(of::<KafkaClusterChange>)
         .answers(of::<KafkaCluster>),
     delete("/kafka-clusters/{name}", Admin, "Delete a Kafka cluster")
+        .audits(&["name"])
         .statuses(&[(202, "Deleted")])
         .query(&[("force", "`true` deletes its subscriptions too")]),
     get("/subscriptions", View, "List Kafka subscriptions, with their lag and last error")
         .query(&[("source", "List only those with this source"), ("sink", "List only those with this sink")])
         .answers(of::<KafkaSubscriptions>),
     post("/subscriptions", Admin, "Subscribe a handler to a Kafka topic")
+        .audits(SUBSCRIPTION)
         .statuses(&[(200, "Already subscribed"), (201, "Subscribed")])
         .takes(of::<SubscriptionBody>)
         .answers(of::<KafkaSubscription>),
     get("/subscriptions/{id}", View, "Get a subscription").answers(of::<KafkaSubscription>),
-    delete("/subscriptions/{id}", Admin, "Delete a subscription").statuses(&[(202, "Deleted")]),
-    patch("/subscriptions/{id}/pause", Operate, "Stop reading a topic").answers(of::<KafkaSubscription>),
-    patch("/subscriptions/{id}/resume", Operate, "Continue reading a topic").answers(of::<KafkaSubscription>),
+    delete("/subscriptions/{id}", Admin, "Delete a subscription").audits(SUBSCRIPTION).statuses(&[(202, "Deleted")]),
+    patch("/subscriptions/{id}/pause", Operate, "Stop reading a topic")
+        .audits(SUBSCRIPTION)
+        .answers(of::<KafkaSubscription>),
+    patch("/subscriptions/{id}/resume", Operate, "Continue reading a topic")
+        .audits(SUBSCRIPTION)
+        .answers(of::<KafkaSubscription>),
     patch("/subscriptions/{id}/seek", Operate, "Continue at other offsets")
+        .audits(SUBSCRIPTION)
         .takes(of::<SeekBody>)
         .answers(of::<KafkaSubscription>),
     // Invocations.
     get("/invocations", View, "List matching invocations")
         .query(&[FILTER, SORT, LIMIT, AFTER])
         .answers(of::<Invocations>),
-    get("/invocations/{id}", View, "Get an invocation").answers(of::<InvocationDetails>),
+    get("/invocations/{id}", View, "Get an invocation").with_payloads().answers(of::<InvocationDetails>),
     delete("/invocations/{id}", Operate, "Cancel, kill or purge an invocation")
         .statuses(&[(202, "Accepted")])
         .query(&[("mode", "`cancel` (default), `kill` or `purge`")]),
     get("/invocations/{id}/journal", View, "Get a page of an invocation's journal")
+        .with_payloads()
         .query(&[("from", "The index of the first entry"), ("last", "Start this many entries before the end"), LIMIT])
         .answers(of::<Journal>),
     get("/invocations/{id}/recording", Read, "Export an unfinished flow for replay in a test").answers(of::<Recording>),
@@ -220,6 +278,7 @@ pub const ROUTES: &[Route] = &[
     post("/invocations/{id}/awakeables/{number}", Operate, "Complete an awakeable").takes(of::<AnswerBody>),
     post("/invocations/{id}/signals/{name}", Operate, "Send a signal to an invocation").takes(of::<AnswerBody>),
     post("/internal/invocations_batch_operations/{order}", Operate, "Send an order to many invocations")
+        .audits(&["dry_run", "filter", "invocation_ids"])
         .invocation_orders()
         .query(&[IDEMPOTENCY_KEY])
         .takes(of::<Batch>)
@@ -233,18 +292,22 @@ pub const ROUTES: &[Route] = &[
         .query(&[("from", "Start at this key or index, as JSON"), LIMIT, AFTER])
         .answers(of::<CollectionPage>),
     patch("/services/{name}/state/{key}/entries/{field}", Operate, "Set or remove entries of a map or log")
+        .audits(SERVICE)
         .statuses(EDIT_STATUSES)
         .takes(of::<EntriesChange>)
         .answers(of::<Edited>),
     patch("/services/{name}/state/{key}", Operate, "Set or clear state fields")
+        .audits(SERVICE)
         .statuses(EDIT_STATUSES)
         .takes(of::<StateChange>)
         .answers(of::<Edited>),
     delete("/services/{name}/state/{key}", Operate, "Clear the state of an object")
+        .audits(SERVICE)
         .statuses(EDIT_STATUSES)
         .query(&[("version", "Fail unless the state still has this version")])
         .answers(of::<Edited>),
     post("/services/{name}/state", Operate, "Replace the state of an object")
+        .audits(SERVICE)
         .statuses(&[(202, "The edit is applied or queued")])
         .takes(of::<StateReplacement>)
         .answers(of::<Edited>),
@@ -252,14 +315,17 @@ pub const ROUTES: &[Route] = &[
         .query(&[("key", "The key of the object")])
         .answers(of::<StateDigest>),
     post("/services/{name}/restore", Operate, "Restore an object to an earlier state")
+        .audits(SERVICE)
         .statuses(EDIT_STATUSES)
         .takes(of::<StateRestore>)
         .answers(of::<Edited>),
     post("/services/{name}/restore/portions", Operate, "Stage entries of a large map or log for a restore")
+        .audits(SERVICE)
         .statuses(EDIT_STATUSES)
         .takes(of::<RestorePortion>)
         .answers(of::<PortionStaged>),
     post("/services/{name}/migrate", Operate, "Rewrite a page of stored objects with the running code")
+        .audits(SERVICE)
         .query(&[LIMIT, AFTER])
         .answers(of::<Migrated>),
     post("/services/{name}/previews", Read, "Get the start of the state of several objects")
@@ -276,9 +342,11 @@ pub const ROUTES: &[Route] = &[
         .query(INDEX_QUERY.split_at(4).1)
         .answers(of::<IndexTotal>),
     put("/indexes/{service}/{index}", Admin, "Create an index on the state of a deployment's service")
+        .audits(INDEX)
         .takes(of::<IndexBody>)
         .answers(of::<IndexSummary>),
     delete("/indexes/{service}/{index}", Admin, "Drop the versions of an index that no running node declares")
+        .audits(INDEX)
         .statuses(&[(202, "The rows are being removed")]),
     // Feeds and projections.
     get("/feeds", View, "List the feeds, with their progress").answers(of::<FeedList>),
@@ -297,6 +365,7 @@ pub const ROUTES: &[Route] = &[
         .statuses(&[(202, "The objects are being copied")]),
     // Erasures.
     post("/erasures", Admin, "Erase a key or a key prefix, with its history and pending messages")
+        .audits(&["service"])
         .statuses(&[(200, "The erasure has finished"), (202, "The erasure is still running")])
         .takes(of::<ErasureBody>)
         .answers(of::<Erasure>),
@@ -305,6 +374,7 @@ pub const ROUTES: &[Route] = &[
         .answers(of::<Keys>),
     get("/erasures/{id}", View, "Get the progress of an erasure").answers(of::<Erasure>),
     post("/cluster/compact", Admin, "Remove erased and deleted data from the files of all nodes")
+        .audits(CLUSTER)
         .statuses(&[(200, "Every node is compacted")])
         .answers(of::<Compacted>),
     // The check before a deploy.
@@ -340,9 +410,11 @@ pub const ROUTES: &[Route] = &[
         .answers(of::<PermitsReleased>),
     get("/rules", View, "List the concurrency rules of scopes").answers(of::<Rules>),
     put("/limits/rules", Admin, "Create or replace concurrency rules, either all or none")
+        .audits(RULE)
         .takes(of::<Vec<RuleBody>>)
         .answers(of::<Vec<Rule>>),
     post("/limits/rules/bulk-delete", Admin, "Remove concurrency rules, and list the patterns that existed")
+        .audits(RULE)
         .takes(of::<Vec<RuleRemoval>>)
         .answers(of::<Vec<String>>),
     get("/limits/rules", View, "Get the limit that native handlers have named `rules`")
@@ -352,52 +424,79 @@ pub const ROUTES: &[Route] = &[
     get("/schedules", View, "List schedules")
         .query(&[("limit", "The page size, 1 to 100"), AFTER])
         .answers(of::<Schedules>),
-    get("/schedules/{name}", View, "Get a schedule with its active and upcoming runs").answers(of::<ScheduleDetails>),
+    get("/schedules/{name}", View, "Get a schedule with its active and upcoming runs")
+        .with_payloads()
+        .answers(of::<ScheduleDetails>),
     put("/schedules/{name}", Operate, "Create or replace a schedule")
+        .audits(SCHEDULE)
         .query(&[("create_only", "`true` fails if the schedule exists")])
         .takes(of::<ScheduleBody>)
         .answers(of::<ScheduleDetails>),
-    patch("/schedules/{name}", Operate, "Change a schedule").takes(of::<ScheduleBody>).answers(of::<ScheduleDetails>),
+    patch("/schedules/{name}", Operate, "Change a schedule")
+        .audits(SCHEDULE)
+        .takes(of::<ScheduleBody>)
+        .answers(of::<ScheduleDetails>),
     patch("/schedules/{name}/{order}", Operate, "Pause, resume or trigger a schedule")
+        .audits(SCHEDULE)
         .query(&[IDEMPOTENCY_KEY])
         .answers(either::<ScheduleDetails, Invoked>),
-    delete("/schedules/{name}", Operate, "Delete a schedule; active runs continue").statuses(&[(204, "Deleted")]),
+    delete("/schedules/{name}", Operate, "Delete a schedule; active runs continue")
+        .audits(SCHEDULE)
+        .statuses(&[(204, "Deleted")]),
     // The cluster.
-    get("/cluster", View, "Get nodes, partitions, settings and problems").answers(of::<Cluster>),
-    get("/cluster/nodes", View, "List nodes").answers(of::<Nodes>),
-    get("/cluster/nodes/{id}", View, "Get a node").answers(of::<NodeDetails>),
-    post("/cluster/nodes/{id}/drain", Admin, "Move leaders and replicas off a node").answers(of::<NodeDetails>),
-    post("/cluster/nodes/{id}/activate", Admin, "Stop draining a node").answers(of::<NodeDetails>),
+    get("/cluster", View, "Get nodes, partitions, settings and problems").without_quorum().answers(of::<Cluster>),
+    get("/cluster/nodes", View, "List nodes").without_quorum().answers(of::<Nodes>),
+    get("/cluster/nodes/{id}", View, "Get a node").without_quorum().answers(of::<NodeDetails>),
+    post("/cluster/nodes/{id}/drain", Admin, "Move leaders and replicas off a node")
+        .audits(CLUSTER)
+        .answers(of::<NodeDetails>),
+    post("/cluster/nodes/{id}/activate", Admin, "Stop draining a node").audits(CLUSTER).answers(of::<NodeDetails>),
     post("/cluster/nodes/{id}/remove", Admin, "Remove a node permanently")
+        .audits(CLUSTER)
         .query(&[("force", "`true` abandons the replicas of a dead node")])
         .answers(of::<NodeDetails>),
     post("/cluster/nodes/{id}/replace", Admin, "Rebuild a dead node's replicas on other nodes, then remove it")
+        .audits(CLUSTER)
         .statuses(&[(200, "Removed"), (202, "Replicas remain; repeat the request")])
         .answers(of::<NodeDetails>),
-    get("/cluster/partitions", View, "List partitions").answers(of::<Partitions>),
+    get("/cluster/partitions", View, "List partitions").without_quorum().answers(of::<Partitions>),
     post("/cluster/partitions/{id}/leader", Admin, "Transfer leadership to another node")
+        .audits(CLUSTER)
         .takes(of::<NodeBody>)
         .answers(of::<PartitionMoved>),
     put("/cluster/partitions/{id}/pin", Admin, "Pin the leader to a node")
+        .audits(CLUSTER)
         .takes(of::<NodeBody>)
         .answers(of::<Partition>),
-    delete("/cluster/partitions/{id}/pin", Admin, "Unpin the leader").answers(of::<Partition>),
-    post("/cluster/leaders/balance", Admin, "Balance leaders across the nodes now").answers(of::<Transfers>),
-    get("/cluster/settings", View, "List cluster settings").answers(of::<Settings>),
-    get("/cluster/settings/{name}", View, "Get a cluster setting").answers(of::<Setting>),
-    put("/cluster/settings/{name}", Admin, "Change a cluster setting").takes(of::<SettingBody>).answers(of::<Setting>),
-    delete("/cluster/settings/{name}", Admin, "Reset a cluster setting to its default").answers(of::<Setting>),
+    delete("/cluster/partitions/{id}/pin", Admin, "Unpin the leader").audits(CLUSTER).answers(of::<Partition>),
+    post("/cluster/leaders/balance", Admin, "Balance leaders across the nodes now")
+        .audits(CLUSTER)
+        .answers(of::<Transfers>),
+    get("/cluster/settings", View, "List cluster settings").unredacted().answers(of::<Settings>),
+    get("/cluster/settings/{name}", View, "Get a cluster setting").unredacted().answers(of::<Setting>),
+    put("/cluster/settings/{name}", Admin, "Change a cluster setting")
+        .audits(CLUSTER)
+        .takes(of::<SettingBody>)
+        .answers(of::<Setting>),
+    delete("/cluster/settings/{name}", Admin, "Reset a cluster setting to its default")
+        .audits(CLUSTER)
+        .answers(of::<Setting>),
     get("/cluster/hashes", View, "Compare the state hashes of replicas").answers(of::<Hashes>),
     post("/cluster/hashes/check", Admin, "Compare the state hashes, waiting briefly for lagging replicas")
+        .audits(CLUSTER)
         .answers(of::<Hashes>),
     // Snapshots.
     get("/cluster/snapshots", View, "List stored snapshots")
         .query(&[("partition", "List only this partition's snapshots"), ("limit", "The maximum number per partition")])
         .answers(of::<Snapshots>),
     post("/cluster/snapshots", Admin, "Create snapshots of one or all partitions")
+        .audits(CLUSTER)
         .takes(of::<SnapshotBody>)
         .answers(of::<SnapshotsMade>),
-    post("/cluster/snapshots/verify", Admin, "Verify a snapshot").takes(of::<VerifyBody>).answers(of::<Verified>),
+    post("/cluster/snapshots/verify", Admin, "Verify a snapshot")
+        .audits(CLUSTER)
+        .takes(of::<VerifyBody>)
+        .answers(of::<Verified>),
 ];
 
 fn of<T: JsonSchema>(schemas: &mut SchemaGenerator) -> Schema {
@@ -438,6 +537,11 @@ const fn route(method: &'static str, path: &'static str, role: Option<Role>, abo
         method,
         path,
         role,
+        allows_any_role: false,
+        is_diagnosis: false,
+        has_payloads: false,
+        is_redacted: true,
+        audited_fields: &[],
         about,
         query: &[],
         body: None,
@@ -449,6 +553,26 @@ const fn route(method: &'static str, path: &'static str, role: Option<Role>, abo
 }
 
 impl Route {
+    const fn any_role(self) -> Self {
+        Self { allows_any_role: true, ..self }
+    }
+
+    const fn without_quorum(self) -> Self {
+        Self { is_diagnosis: true, ..self }
+    }
+
+    const fn with_payloads(self) -> Self {
+        Self { has_payloads: true, ..self }
+    }
+
+    const fn unredacted(self) -> Self {
+        Self { is_redacted: false, ..self }
+    }
+
+    const fn audits(self, audited_fields: &'static [&'static str]) -> Self {
+        Self { audited_fields, ..self }
+    }
+
     const fn query(self, query: &'static [(&'static str, &'static str)]) -> Self {
         Self { query, ..self }
     }

@@ -12,24 +12,6 @@ use serde_json::value::RawValue;
 
 use super::rule::AccessRule;
 
-/// The fields of request bodies that name the subject of a change, by path prefix. None holds a payload or a secret.
-const SUBJECTS: &[(&str, &[&str])] = &[
-    ("/tokens", &["name", "role", "expires", "claims", "services", "key_prefixes"]),
-    ("/deployments", &["uri", "arn", "assume_role_arn", "dry_run", "force", "deployment_ids"]),
-    ("/limits/rules", &["pattern", "limits", "disabled"]),
-    ("/kafka-clusters", &["name"]),
-    ("/subscriptions", &["source", "sink", "id", "to", "partition"]),
-    ("/erasures", &["service"]),
-    ("/holds/", &["service", "key", "handler", "invocation"]),
-    ("/indexes/", &["fields", "counted", "public"]),
-    ("/internal/", &["dry_run", "filter", "invocation_ids"]),
-    // A long key would push later fields out of the entry.
-    ("/services/", &["as_of", "key", "object_key", "public"]),
-    ("/schedules/", &["service", "key", "handler"]),
-    ("/cluster/", &["value", "node", "partition"]),
-    ("/quotas/", &["requests_per_second", "stored_bytes"]),
-];
-
 /// Records its request when dropped, so that closing the connection does not evade the audit.
 pub(super) struct RequestRecord<'a> {
     access: &'a Authenticator,
@@ -83,7 +65,7 @@ impl<'a> RequestRecord<'a> {
         if rule.is_change() {
             let is_admin = rule.role == Some(Role::Admin);
             self.class = Some(if is_admin { AuditClass::Administration } else { AuditClass::Operation });
-            self.detail = rule.route.and_then(|route| subject(route.path, body));
+            self.detail = rule.route.and_then(|route| subject(route.audited_fields, body));
             let by = self.identity.as_ref().map(|identity| identity.name.as_str());
             tracing::info!(method = %self.method, path = self.path, by, "an order begins");
             self.request = self.event(&self.target()).and_then(|event| self.access.record_early(&event));
@@ -144,8 +126,10 @@ impl Drop for RequestRecord<'_> {
     }
 }
 
-fn subject(path: &str, body: &[u8]) -> Option<String> {
-    let (_, names) = SUBJECTS.iter().find(|(prefix, _)| path.starts_with(prefix))?;
+fn subject(names: &[&str], body: &[u8]) -> Option<String> {
+    if names.is_empty() {
+        return None;
+    }
     let body = input::json_body(body).ok()?;
     let items: Vec<std::collections::BTreeMap<String, &RawValue>> =
         serde_json::from_slice(body).map(|one| vec![one]).or_else(|_| serde_json::from_slice(body)).ok()?;

@@ -5,40 +5,6 @@ use axum::extract::MatchedPath;
 use axum::http::Method;
 use axum::http::request::Parts;
 
-/// Reports that a node without a quorum still serves to the tokens that it last knew.
-const DIAGNOSES: &[&str] = &[
-    "/metrics",
-    "/version",
-    "/whoami",
-    "/now",
-    "/history",
-    "/holds",
-    "/cluster",
-    "/cluster/nodes",
-    "/cluster/nodes/{id}",
-    "/cluster/partitions",
-];
-
-/// Routes of the role `view` that show payloads to higher roles.
-const WITH_PAYLOADS: &[&str] = &["/invocations/{id}", "/invocations/{id}/journal", "/schedules/{name}", QUERY];
-
-/// Routes that describe code and settings. They have no payloads, but use the same field names.
-const DESCRIPTIONS: &[&str] = &[
-    "/openapi",
-    "/services",
-    "/services/{name}",
-    "/services/{name}/openapi",
-    "/services/{name}/handlers",
-    "/services/{name}/handlers/{handler}",
-    "/deployments",
-    "/deployments/{id}",
-    "/cluster/settings",
-    "/cluster/settings/{name}",
-];
-
-/// SQL checks the role for each column itself, and streams its response.
-const QUERY: &str = "/query";
-
 pub(super) struct AccessRule {
     /// The role that the request needs, or `None` for a health check.
     pub(super) role: Option<Role>,
@@ -66,23 +32,19 @@ impl AccessRule {
     }
 
     pub(super) fn is_diagnosis(&self) -> bool {
-        self.role == Some(Role::View) && self.is_among(DIAGNOSES)
+        self.role == Some(Role::View) && self.route.is_some_and(|route| route.is_diagnosis)
     }
 
     pub(super) fn allows_any_role(&self) -> bool {
-        self.is_among(&["/whoami"])
+        self.route.is_some_and(|route| route.allows_any_role)
     }
 
     pub(super) fn shows_payloads(&self) -> bool {
-        self.role == Some(Role::Read) || self.is_among(WITH_PAYLOADS)
+        self.role == Some(Role::Read) || self.route.is_some_and(|route| route.has_payloads)
     }
 
     pub(super) fn needs_redaction(&self) -> bool {
-        !self.is_among(DESCRIPTIONS) && !self.is_among(&[QUERY])
-    }
-
-    fn is_among(&self, paths: &[&str]) -> bool {
-        self.route.is_some_and(|route| paths.contains(&route.path))
+        self.route.is_none_or(|route| route.is_redacted)
     }
 }
 
