@@ -8,6 +8,7 @@ use super::sections::Check;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Auth {
     /// Whether requests need a token, on both ports of every node of the cluster. The node writes a first token to
     /// `admin-token` in its data folder.

@@ -3,6 +3,7 @@
 use std::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Fault {
     /// The source of the value: a flag, a variable, a file name or `defaults`.
     pub origin: String,
@@ -30,6 +31,7 @@ impl fmt::Display for Fault {
 /// The faults of an invalid configuration, in the order of their sources.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the configuration has {}:{}", count(.faults), list(.faults))]
+#[non_exhaustive]
 pub struct ConfigError {
     /// Never empty.
     pub faults: Vec<Fault>,

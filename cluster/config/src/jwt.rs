@@ -70,16 +70,19 @@ impl Default for Jwt {
 
 impl Jwt {
     /// The longest session of the web UI.
+    #[doc(hidden)]
     pub const SESSION_LIFETIME_MAX: Duration = Duration::from_secs(12 * 60 * 60);
     const SESSION_LIFETIME_MIN: Duration = Duration::from_secs(60);
 
     /// Returns whether `keys` is a key set instead of its path or URL.
+    #[doc(hidden)]
     #[must_use]
     pub fn has_inline_keys(&self) -> bool {
         self.keys.trim_start().starts_with('{')
     }
 
     /// Returns the valid entries of `roles`.
+    #[doc(hidden)]
     pub fn role_rules(&self) -> impl Iterator<Item = (&str, Role)> {
         self.roles.iter().filter_map(|rule| {
             let (value, role) = rule.rsplit_once('=')?;
@@ -88,6 +91,7 @@ impl Jwt {
     }
 
     /// Returns whether `url` uses HTTPS, or HTTP on loopback. Keys from any other URL could be replaced in transit.
+    #[doc(hidden)]
     #[must_use]
     pub fn is_secure_url(url: &str) -> bool {
         let Ok(url) = url.parse::<http::Uri>() else { return false };

@@ -51,6 +51,18 @@ pub use units::ByteSize;
 pub const ANY: &str = "*";
 
 /// The settings of a node. `--help` prints their defaults.
+///
+/// Pass them to `ServerBuilder::config`. Some sections are fields, and the others have methods.
+///
+/// ```no_run,standalone_crate
+/// # mod abide { pub use abide_config::{self as config, Config}; }
+/// let mut config = abide::Config::from_env()?;
+/// config.data = "/var/lib/shop".into();
+/// config.ingress.body_bytes_max = abide::config::ByteSize::mib(1);
+/// config.auth_mut().required = true;
+/// config.validate()?;
+/// # Ok::<(), abide::config::ConfigError>(())
+/// ```
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "sections::ConfigFile", into = "sections::ConfigFile")]
 #[schemars(!from, !into)]
@@ -165,6 +177,7 @@ impl Admin {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Peer {
     /// Listen address for other nodes.
     pub addr: SocketAddr,
@@ -200,6 +213,7 @@ pub enum StartupRestore {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct ClusterConfig {
     /// Peer addresses of the cluster that a new node joins. If all listed nodes are new, the first one founds the
     /// cluster. With an empty list, the node founds its own.
@@ -216,14 +230,17 @@ pub struct ClusterConfig {
     /// Distinguishes an explicit [`Config::partitions`] from the default. `Config` itself cannot gain fields, because
     /// users destructure it.
     #[serde(skip)]
+    #[doc(hidden)]
     pub partitions_given: bool,
     /// The sections behind [`Config::auth`] and the similar methods.
     #[serde(skip)]
+    #[doc(hidden)]
     pub sections: sections::Sections,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Snapshot {
     /// Destination of snapshots: `s3://bucket/prefix?region=...&endpoint=...` or a folder. Use the same value on all
     /// nodes. Empty turns snapshots off.
@@ -261,6 +278,7 @@ pub struct Snapshot {
 
 impl Snapshot {
     /// Returns `None` if encryption is off.
+    #[doc(hidden)]
     #[must_use]
     pub fn key_file(&self) -> Option<abide_snapshot::BackupKeyFile> {
         abide_snapshot::BackupKeyFile::from_setting(&self.key)
@@ -269,6 +287,7 @@ impl Snapshot {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Limits {
     /// Maximum number of requests queued for a driver, and likewise for a handler thread. Further requests get 429.
     pub outstanding: u32,
@@ -285,6 +304,7 @@ pub const HANDLER_THREADS_MAX: u32 = 256;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Handlers {
     /// Number of handler threads, up to 256. 0 means one per two processors. A handler that blocks its thread stalls
     /// the keys that share it, for at most `handlers.stuck_after`.
@@ -314,6 +334,7 @@ pub struct Handlers {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Storage {
     /// Memory for the applied changes of all partitions that await a checkpoint, at least 1 MiB. 0 means 16 to 256 MiB,
     /// depending on the machine's memory and `processors`.
@@ -332,6 +353,7 @@ pub struct Storage {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Retention {
     /// Time to keep the result of a completed send, or of an invocation with an idempotency key.
     #[serde(with = "units::duration")]
@@ -360,6 +382,7 @@ pub struct Retention {
 /// internal services.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Deployments {
     /// Whether deployments may have loopback addresses although this node is reachable from other machines. A
     /// registration can then make the node call local services.
@@ -395,6 +418,7 @@ pub struct Deployments {
 /// The retry policy for handlers that set none. The settings of the node that runs the attempt apply.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Retry {
     /// Delay after the first failed attempt, for handlers without their own retry policy.
     #[serde(with = "units::duration")]
@@ -414,6 +438,7 @@ pub struct Retry {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[non_exhaustive]
 pub enum OnMaxAttempts {
     /// The invocation waits for an operator.
     Pause,
@@ -439,6 +464,7 @@ impl Retry {
 
 impl Config {
     /// Returns the number of partitions that an existing data folder must have, or `None` if any number is accepted.
+    #[doc(hidden)]
     #[must_use]
     pub fn required_partitions(&self) -> Option<u32> {
         // Released builds took 8 for the default on every machine.
@@ -447,6 +473,7 @@ impl Config {
     }
 
     /// Returns the address ranges in which deployments are allowed.
+    #[doc(hidden)]
     #[must_use]
     pub fn reach(&self) -> Reach {
         let alone = [self.ingress.addr, self.admin.addr, self.peer.addr].iter().all(|addr| addr.ip().is_loopback());
@@ -454,6 +481,7 @@ impl Config {
     }
 
     /// Returns the default options for services of deployments.
+    #[doc(hidden)]
     #[must_use]
     pub fn deployment_defaults(&self) -> Defaults {
         Defaults {

@@ -7,6 +7,7 @@ use super::sections::Check;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Log {
     /// `text`, or `json` for one JSON object per line.
     pub format: LineFormat,

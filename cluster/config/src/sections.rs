@@ -1,7 +1,7 @@
 //! Top-level settings and sections that are not fields of [`Config`].
 //!
 //! `Config` cannot gain fields, because released programs destructure it. It holds these sections inside
-//! [`ClusterConfig`], whose type programs cannot name. Files, flags and variables still have them at the top level.
+//! [`ClusterConfig`], which is not exhaustive. Files, flags and variables still have them at the top level.
 
 use std::path::PathBuf;
 

@@ -13,6 +13,7 @@ const QUERIES_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Sql {
     /// Maximum time of a query, including the transfer of its result. At most 1h.
     #[serde(with = "units::duration")]

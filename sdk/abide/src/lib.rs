@@ -162,6 +162,8 @@
 //! | `sqlx` | `Flow::transact`: a step that commits exactly once in a Postgres transaction. |
 //! | `s3` | Snapshots to S3 and compatible stores. Snapshots to a folder need no feature. |
 //! | `postgres` | Objects as Postgres tables: `ServerBuilder::project`. |
+//! | `kafka` | Subscriptions to Kafka topics. The build compiles librdkafka and OpenSSL, and needs `make` and `perl`. |
+//! | `lambda` | Deployments on AWS Lambda. |
 //! | `otlp` | The export of traces to an OpenTelemetry collector. |
 //! | `sql` | SQL over invocations and state. DataFusion adds several minutes to the first build. |
 //!
@@ -186,6 +188,17 @@ pub use abide_sdk::{
     decode_fields, encode_fields, handlers, object, prelude, service, workflow,
 };
 pub use abide_sdk::{Hit, HitCount, HitPage, IndexRequest, IndexValue, KeyPage, TypedQuery};
+
+/// The sections, values and errors of a [`Config`]. Later releases may add fields to a section.
+#[cfg(feature = "server")]
+#[cfg_attr(docsrs, doc(cfg(feature = "server")))]
+pub mod config {
+    pub use abide_node::config::{
+        Admin, Auth, ByteSize, ClusterConfig, ConfigError, Deployments, Drivers, Fault, Handlers, Ingress, Jwt,
+        LambdaConfig, Limits, Log, OnMaxAttempts, Peer, PostgresConfig, Processors, Retention, Retry, Secret, Snapshot,
+        Sql, StartupRestore, Storage, Tls, Tracing,
+    };
+}
 
 #[cfg(feature = "server")]
 mod logging;
