@@ -299,6 +299,23 @@ impl Default for WorldBuilder {
 }
 
 /// A handle to an in-memory node. See the [module](self).
+///
+/// ```no_run,standalone_crate
+/// # extern crate abide_sdk as abide;
+/// # use abide_engine::testing::World;
+/// # use abide::prelude::*;
+/// # #[object]
+/// # struct Account { balance: u64 }
+/// # #[handlers]
+/// # impl Account { fn deposit(&mut self, _cx: &mut Turn, n: u64) -> u64 { self.balance += n; self.balance } }
+/// # fn main() {
+/// World::builder().bind::<Account>().run(async |world| {
+///     world.client().object::<Account>("alice").deposit(30).await.unwrap();
+///     world.crash().await;
+///     assert_eq!(world.state::<Account>("alice").balance, 30);
+/// });
+/// # }
+/// ```
 pub struct World {
     inner: Rc<Inner>,
 }

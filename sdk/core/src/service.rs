@@ -1,4 +1,4 @@
-//! The platform's view of a bound service: a descriptor, and type-erased instances that run its handlers.
+//! The description of a bound service: its kind, handlers and options.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -26,6 +26,7 @@ use crate::{Flow, Read, Turn};
 pub type HandlerResult = Result<Bytes, Failure>;
 
 /// The future returned by [`Instance::flow`]. It yields the updated instance and the handler's result.
+#[doc(hidden)]
 pub type FlowFuture = Pin<Box<dyn Future<Output = (Box<dyn Instance>, HandlerResult)>>>;
 
 /// The kind of a service.
@@ -145,7 +146,7 @@ pub struct HandlerDescriptor {
     pub documentation: Option<String>,
 }
 
-/// The description of a service. [`Instance`] identifies handlers by their index in `handlers`.
+/// The description of a service. The host identifies handlers by their index in `handlers`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServiceDescriptor {
     /// Its name in paths and journals; unique in a registry. A renamed service keeps its first name here.
@@ -171,6 +172,7 @@ impl ServiceDescriptor {
 }
 
 /// A type-erased service. All threads share it, but not its instances.
+#[doc(hidden)]
 pub trait Executable: Send + Sync + 'static {
     /// Returns the description of the service and its handlers.
     fn descriptor(&self) -> &ServiceDescriptor;
@@ -234,6 +236,7 @@ pub trait Executable: Send + Sync + 'static {
 }
 
 /// Runs the handlers of a service elsewhere.
+#[doc(hidden)]
 pub trait Remote {
     /// Begins an attempt of handler number `handler`.
     fn begin(&self, start: AttemptStart, handler: usize) -> Box<dyn Execution>;
@@ -294,6 +297,7 @@ pub trait Remote {
 
 /// An object (or service) in memory. `handler` is always an index into [`ServiceDescriptor::handlers`], and the method
 /// that is called fits that handler's access and form.
+#[doc(hidden)]
 pub trait Instance: 'static {
     /// The current state, encoded.
     ///

@@ -62,6 +62,29 @@ pub struct TurnCancel {
 /// A turn's state, messages and reply commit together. An error drops its changes and messages. A
 /// turn that exceeds 33 MiB including its argument ([`abide_model::limits::TURN_BYTES_MAX`]) has no
 /// effect and fails with code 413.
+///
+/// ```no_run,standalone_crate
+/// # extern crate abide_sdk as abide;
+/// # use abide::prelude::*;
+/// #[object]
+/// struct Seat {
+///     is_held: bool,
+/// }
+///
+/// #[handlers]
+/// impl Seat {
+///     fn hold(&mut self, cx: &mut Turn) {
+///         self.is_held = true;
+///         // The message commits with the state, so no crash leaves the seat held forever.
+///         cx.object::<Seat>(cx.key()).release().send_after(Duration::from_secs(600));
+///     }
+///
+///     fn release(&mut self, _cx: &mut Turn) {
+///         self.is_held = false;
+///     }
+/// }
+/// # fn main() {}
+/// ```
 pub struct Turn {
     start: TurnStart,
     random: RefCell<Random>,
@@ -73,6 +96,7 @@ pub struct Turn {
 
 impl Turn {
     /// Creates a context for one execution.
+    #[doc(hidden)]
     #[must_use]
     pub fn new(start: TurnStart) -> Self {
         let random = RefCell::new(Random::new(start.seed));
@@ -87,12 +111,14 @@ impl Turn {
     }
 
     /// Returns the messages that the handler sent, in order.
+    #[doc(hidden)]
     #[must_use]
     pub fn into_sends(self) -> Vec<OutgoingSend> {
         self.sends.into_inner()
     }
 
     /// Returns the invocations that the handler cancelled, in order.
+    #[doc(hidden)]
     #[must_use]
     pub fn cancelled(&self) -> Vec<InvocationId> {
         self.cancels.borrow().iter().map(|cancel| cancel.target).collect()
@@ -275,6 +301,7 @@ pub struct Read {
 
 impl Read {
     /// Creates a context for one execution.
+    #[doc(hidden)]
     #[must_use]
     pub fn new(start: TurnStart) -> Self {
         Self { start, uncompared_read: OnceLock::new() }

@@ -20,6 +20,25 @@ use crate::wire;
 use crate::{Object, Service, Workflow};
 
 /// Calls handlers through a [`Transport`]. Cloning is cheap.
+///
+/// `Running::client` and `World::client` return one. Other processes pass an `HttpTransport` to [`Client::new`].
+///
+/// ```no_run,standalone_crate
+/// # extern crate abide_sdk as abide;
+/// # use abide::prelude::*;
+/// # #[object]
+/// # struct Account { balance: u64 }
+/// # #[handlers]
+/// # impl Account { fn deposit(&mut self, _cx: &mut Turn, n: u64) -> u64 { self.balance += n; self.balance } }
+/// # async fn pay(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let account = client.object::<Account>("alice");
+/// // A call waits for the result. The key makes it safe to repeat.
+/// let balance = account.deposit(30).idempotency_key("payment-17").await?;
+/// // A send waits only until the request is stored.
+/// account.deposit(5).send().await?;
+/// # Ok(()) }
+/// # fn main() {}
+/// ```
 #[derive(Clone)]
 pub struct Client {
     pub(super) transport: Arc<dyn Transport>,
