@@ -25,6 +25,13 @@ fail() {
 compile() {
     local host
     host=$(rustc --print host-tuple)
+    # The packages contain the vendored OpenSSL, also if the caller's other builds use that of the system.
+    unset OPENSSL_NO_VENDOR
+    case $(getconf GNU_LIBC_VERSION 2>/dev/null) in
+        'glibc 2.'[12]? | 'glibc 2.3'[0-3])
+            echo "warning: this glibc is older than 2.34, so the binary resolves names only on hosts with the same one" >&2
+            ;;
+    esac
     # An explicit target keeps the flag away from procedural macros, which cannot be static.
     RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" cargo build --locked --profile dist --target "$host" \
         --manifest-path "$repository/Cargo.toml" --target-dir "$target" -p abide-cli

@@ -52,8 +52,13 @@ isolate_installers() {
     export UV_CACHE_DIR=$work/uv-cache UV_TOOL_DIR=$work/uv-tools UV_OFFLINE=1 UV_NO_CONFIG=1
 }
 
+# Starts the Python sample on the address $1.
+start_sample() {
+    (cd "$repository/samples/services/python" && exec .venv/bin/hypercorn --bind "$1" service:app) >service.log 2>&1 &
+}
+
 # Starts the Python sample on the address $1 and registers it at the admin address $2.
 deploy_sample() {
-    (cd "$repository/samples/services/python" && exec .venv/bin/hypercorn --bind "$1" service:app) >service.log 2>&1 &
+    start_sample "$1"
     eventually request "$2/deployments" --json "{\"uri\":\"http://$1\"}"
 }

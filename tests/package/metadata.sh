@@ -48,7 +48,7 @@ pack dynamic recent.c
 minor=$(getconf GNU_LIBC_VERSION | cut -d. -f2)
 expect_platforms "manylinux_2_$((minor < 34 ? 30 : 34))_$machine"
 expect "C library" "$(manifest .libc)" '["glibc"]'
-# Releases share their version, so a runner's cache must not hide a new build.
+# Builds between two releases share their version, so a runner's cache must not hide a new build.
 for runner in by_npx by_uvx; do
     expect "version $runner" "$("$runner" --version 2>runner.log)" "abide 1.2.3 (dynamic)"
 done

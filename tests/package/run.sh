@@ -13,6 +13,7 @@ docker-compose --file ops/package/compose.yaml config --quiet
 promtool check config ops/package/prometheus.yaml
 sed -n '/^rule_files:/,/^```/p' ops/manual/src/operate/monitoring.md | sed '$d' | promtool check config --syntax-only /dev/stdin
 
+bash tests/package/lookups.sh
 bash tests/package/metadata.sh
 ops/package/build.sh --fast --binary "$binary" --out "$packages"
 for test in debian image rolling runners; do

@@ -6,6 +6,11 @@
 //!
 //! This is the only crate of the workspace with `unsafe` code. The safe interfaces of signal crates can neither
 //! identify the thread nor hold it.
+//!
+//! In a static build, the crate also prevents a crash in the host's name plug-ins.
+
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod name_service;
 
 use std::ffi::{c_int, c_void};
 use std::io::{self, Read as _, Write as _};
