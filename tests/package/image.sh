@@ -17,10 +17,19 @@ start() {
     eventually request 127.0.0.1:9070/health
 }
 
-# Adds items without retries until the health check fails, as a load balancer would.
+shutdown_delay_ms=2000
+now_ms() { date +%s%3N; }
+
+# Adds items without retries until the health check fails, as a load balancer would. A busy machine can stall a client
+# beyond the image's shutdown delay. The node may then refuse the request, and the last check shows that it did not run.
 client() {
-    while request 127.0.0.1:8080/restate/health >/dev/null 2>&1; do
-        request -w '\n' 127.0.0.1:8080/Basket/b/add --json '"x"'
+    local checked answer
+    while checked=$(now_ms) && request 127.0.0.1:8080/restate/health >/dev/null 2>&1; do
+        if answer=$(request 127.0.0.1:8080/Basket/b/add --json '"x"'); then
+            echo "$answer"
+        elif (($(now_ms) - checked < shutdown_delay_ms)); then
+            return 1
+        fi
     done
 }
 
@@ -33,15 +42,14 @@ expect user "$(stat -c %u volume/IDENTITY)" 65532
 deploy_sample 127.0.0.1:9080 127.0.0.1:9070
 clients=()
 for number in 1 2 3 4; do
-    # Curl writes a body and its line end separately, so the lines of a shared file would mix.
     client >"answers-$number" &
     clients+=($!)
 done
 eventually has_answers 40
-signalled=$(date +%s%3N)
+signalled=$(now_ms)
 kill -TERM "$node"
 wait "$runtime" || fail "the node did not stop cleanly"
-elapsed=$(($(date +%s%3N) - signalled))
+elapsed=$(($(now_ms) - signalled))
 for pid in "${clients[@]}"; do
     wait "$pid" || fail "a request was not answered"
 done
