@@ -151,8 +151,11 @@ async fn records_before_a_repeated_erasure_are_dropped_while_kafka_has_them() {
     let letters = node.cli().ok("deadletters list").to_string();
     assert!(!letters.contains("failed_at"), "{letters}");
 
-    kafka.expire(topic.name, 74).await;
     wait::within(wait::PATIENCE, Duration::from_millis(200), "the erased keys are forgotten", || async {
+        // The reader waits for the expiry of all records up to the end that it has measured. After a failed
+        // measurement, that end includes records of this loop, so each round expires all that have been read.
+        let found = node.until(&id, json!({ "status": "reading" })).await;
+        kafka.expire(topic.name, found["partitions"][0]["offset"].as_i64().unwrap()).await;
         producer.send(BaseRecord::to(topic.name).key("erased-0").payload("99").timestamp(1)).unwrap();
         producer.flush(wait::PATIENCE).unwrap();
         let received = node.received("erased-0").await;
