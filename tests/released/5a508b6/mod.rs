@@ -1,12 +1,9 @@
 //! The samples and SDK tests of release `5a508b6`, built against today's `abide`. See `../README.md`.
-#![allow(unused, unreachable_pub, missing_docs, clippy::all, reason = "released code stays as it was")]
-
-extern crate self as samples;
 
 mod patterns;
 
 #[path = "samples/src"]
-mod library {
+pub(crate) mod library {
     pub mod bank;
     pub mod chat;
     pub mod checkout;
@@ -15,7 +12,6 @@ mod library {
     pub mod signup;
     pub mod trouble;
 }
-pub use library::*;
 
 #[path = "samples/src/bin/bank.rs"]
 mod program_bank;

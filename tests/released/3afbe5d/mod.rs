@@ -1,15 +1,6 @@
 //! The tests of release `3afbe5d` that differ from `5a508b6`, built against today's `abide`. See `../README.md`.
-#![allow(unused, unreachable_pub, missing_docs, clippy::all, reason = "released code stays as it was")]
-
-extern crate self as samples;
 
 mod patterns;
-
-#[path = "../5a508b6/samples/src"]
-mod library {
-    pub mod checkout;
-}
-pub use library::*;
 
 #[path = "samples/tests/checkout.rs"]
 mod sample_checkout;
