@@ -1,6 +1,7 @@
 //! Data folders written by released commits. `folders/README.md` describes their content.
 
 mod level_13;
+mod level_14;
 
 use std::path::Path;
 use std::process::Command;
@@ -13,15 +14,18 @@ use serde_json::{Value, json};
 
 use crate::app;
 
-const RELEASES: [&str; 7] = ["3afbe5d", "5a508b6", "de7fa5a", "fc3c317", "bd092dce", "be8915ac", "80b251e5"];
+const RELEASES: [&str; 8] =
+    ["3afbe5d", "5a508b6", "de7fa5a", "fc3c317", "bd092dce", "be8915ac", "80b251e5", "ce7490c0"];
 
-/// Returns whether the delayed deposit still waits and the results of `80b251e5` still exist.
+/// Returns whether the delayed deposit still waits and the stored results still exist.
 fn is_before_20_december_2036() -> bool {
     SystemTime::now() < UNIX_EPOCH + Duration::from_secs(2_113_344_000)
 }
 
-fn has_level_13(released_program: &str) -> bool {
-    Path::new(released_program).ends_with("80b251e5/bank")
+/// Returns whether a released program has the feature level `level`, which must be at least 13.
+fn has_level(released_program: &str, level: u32) -> bool {
+    let is_of = |commit: &str| Path::new(released_program).ends_with(format!("{commit}/bank"));
+    (is_of(level_13::RELEASE) && level <= 13) || (is_of(level_14::RELEASE) && level <= 14)
 }
 
 /// Returns the released programs `COMMIT/bank` that exist in the folder `E2E_RELEASED`.
@@ -117,6 +121,9 @@ async fn upgrade(commit: &str, released_format: u32) {
     if commit == level_13::RELEASE {
         level_13::check_additions(&process).await;
         level_13::check_feed_continues(&process).await;
+    } else if commit == level_14::RELEASE {
+        level_14::check_additions(&process).await;
+        level_14::check_feed_continues(&program, &process).await;
     }
     check_content(&process).await;
     wait_for_newest_level(&process).await;
@@ -128,7 +135,7 @@ async fn upgrade(commit: &str, released_format: u32) {
     }
     process.stop();
 
-    for released in released_programs().into_iter().filter(|released| level > 13 || !has_level_13(released)) {
+    for released in released_programs().into_iter().filter(|released| !has_level(released, level)) {
         program.set_exe(&released);
         let ended = program.run();
         assert!(ended.code == Some(1) && ended.stderr.contains("DD004"), "{released}: {ended:?}");
@@ -172,6 +179,11 @@ async fn folder_of_be8915ac_upgraded_keeps_its_data_and_refuses_rollback() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn folder_of_80b251e5_upgraded_keeps_its_data_and_finishes_its_work() {
     upgrade(RELEASES[6], 13).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn folder_of_ce7490c0_upgraded_keeps_its_data_and_its_paused_work() {
+    upgrade(RELEASES[7], 14).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -227,7 +239,7 @@ async fn released_cluster_partly_upgraded_allows_rollback() {
             cluster.restart(1);
             cluster.wait_healthy().await;
             assert_eq!(cluster.node(1).ingress.json("/Account/gold/deposit", 1).ok::<i64>().await, balance);
-            if exe != released && !has_level_13(&released) {
+            if exe != released && !has_level(&released, 13) {
                 let transfer = transactions::transfer("gold", "silver", 1);
                 let refused = cluster.node(1).ingress.json(transactions::RUN, transfer).expect().await;
                 assert!(refused.status == 503 && refused.field("abide_code") == "AB0481", "{refused:?}");

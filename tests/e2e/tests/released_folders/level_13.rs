@@ -1,4 +1,4 @@
-//! The content that only the archives of `80b251e5` have.
+//! The content that the archives of `80b251e5` added.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ fn saved_feed_position() -> &'static str {
     include_str!("../../folders/80b251e5-feed-position.txt").trim()
 }
 
-async fn changed_accounts(process: &Process, after: Option<&str>) -> BTreeSet<String> {
+pub(super) async fn changed_accounts(process: &Process, after: Option<&str>) -> BTreeSet<String> {
     let mut keys = BTreeSet::new();
     let mut query = after.map(|position| format!("?after={}", encoded(position))).unwrap_or_default();
     loop {
@@ -50,13 +50,18 @@ pub(super) async fn check_additions(process: &Process) {
         assert_eq!(balance(key).await, expected, "{key}");
     }
 
-    assert_eq!(ranking::count(&process.ingress).await, ACCOUNTS as u64);
+    assert_eq!(changed_accounts(process, None).await.len(), ACCOUNTS);
+    check_index_and_results(process, ACCOUNTS).await;
+}
+
+pub(super) async fn check_index_and_results(process: &Process, accounts: usize) {
+    assert_eq!(ranking::count(&process.ingress).await, accounts as u64);
     let richest: Value = process.ingress.get(&format!("{}?order=desc&limit=3", ranking::BY_BALANCE)).ok().await;
     let keys: Vec<_> = richest["hits"].as_array().unwrap().iter().map(|hit| hit["key"].as_str().unwrap()).collect();
     assert_eq!(keys, ["k5", "k50", "k49"]);
-    assert_eq!(changed_accounts(process, None).await.len(), ACCOUNTS);
 
     if is_before_20_december_2036() {
+        let nodes = std::slice::from_ref(&process.ingress);
         assert_eq!(call_once::<i64>(nodes, "/Account/k3/deposit", 7, "once").await, 37);
         check_journals(process).await;
     }
@@ -81,11 +86,15 @@ async fn check_journals(process: &Process) {
 }
 
 pub(super) async fn check_feed_continues(process: &Process) {
-    let mut changed = changed_accounts(process, Some(saved_feed_position())).await;
+    assert_eq!(changes_after(process, saved_feed_position()).await, ["busy", "k1", "k2", "k3", "k5", "k7"]);
+}
+
+pub(super) async fn changes_after(process: &Process, position: &str) -> Vec<String> {
+    let mut changed = changed_accounts(process, Some(position)).await;
     // The delayed deposit and the yearly schedule change these accounts on later dates.
     changed.remove("k4");
     changed.remove("k8");
-    assert_eq!(Vec::from_iter(changed), ["busy", "k1", "k2", "k3", "k5", "k7"]);
+    Vec::from_iter(changed)
 }
 
 async fn check_restore(flags: &[&str]) {
@@ -134,7 +143,11 @@ impl DeskUser {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn desk_of_80b251e5_upgraded_keeps_its_owners_erasures_and_unique_values() {
-    let program = unpack("80b251e5-desk", app("desk"));
+    check_desk("80b251e5-desk").await;
+}
+
+pub(super) async fn check_desk(archive: &str) {
+    let program = unpack(archive, app("desk"));
     let process = program.start();
     let ingress = &process.ingress;
     let ada = DeskUser::sign_in(&process, "Ada", "customer").await;

@@ -15,6 +15,7 @@ mod players;
 mod projected;
 mod register;
 mod staff;
+mod timers;
 mod trouble;
 mod vault;
 
@@ -48,6 +49,7 @@ fn main() -> ExitCode {
         }
         "staff" => staff::serve(),
         "tallies" => projected::serve_tallies(),
+        "timers" => timers::serve(),
         "trouble" => trouble::serve(),
         "vault" => vault::serve(),
         "vouchers" => projected::serve_vouchers(),
