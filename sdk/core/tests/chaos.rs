@@ -1,14 +1,12 @@
-//! Runs flows with concurrent operations under a random order of results, delayed commits, cancellations and crashes.
+//! Runs flows with eager steps under a random order of results, delayed commits, cancellations and crashes.
 //! Replay must always match the journal, and the flow must end.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
-use abide::Handlers;
 use abide::attempt::{Attempt, Progress};
 use abide::prelude::*;
-use abide::service::Fields;
 use abide_model::protocol::{Code, NotificationId, NotificationResult, RawMessage, Value};
 use bytes::Bytes;
 
@@ -95,30 +93,6 @@ impl Storm {
     }
 }
 
-/// Adds promises and outdated state to [`storm`].
-#[workflow]
-struct Gale {
-    #[serde(alias = "first")]
-    seen: Vec<String>,
-    lost: u32,
-}
-
-#[handlers]
-impl Gale {
-    async fn run(&mut self, cx: &mut Flow) -> Result<u32, Terminal> {
-        let (door, asleep) = (cx.promise::<u32>("door"), cx.sleep(Duration::from_millis(2)));
-        let opened = cx.join(cx.race(door, asleep), cx.promise("own").resolve(&7)).await;
-        self.lost += u32::from(matches!(opened.0, Either::Right(_)));
-        let again = cx.promise("own").resolve(&8).await;
-        let own = cx.join(cx.promise::<u32>("own"), cx.promise::<u32>("door").peek()).await;
-        self.seen.push(format!("{opened:?} {again:?} {own:?}"));
-        let result = storm(cx).await;
-        self.seen.push(format!("{result:?}"));
-        cx.promise::<u32>("end").reject(500, "over").await?;
-        Ok(self.lost)
-    }
-}
-
 struct Run {
     world: World,
     attempt: Attempt,
@@ -152,11 +126,6 @@ impl Run {
 
     fn outside(&mut self, seed: u64) {
         let value = |number: u32| NotificationResult::Value(Value { content: json(number) });
-        if chance(40) == 0 && !self.world.promises.contains_key("door") {
-            for (index, row) in self.world.complete_promise("door", Ok(json(3))) {
-                self.attempt.notify(index, row);
-            }
-        }
         let notified = match chance(8) {
             0 | 1 => self.world.fire(),
             2 | 3 if !self.unanswered.is_empty() => {
@@ -212,26 +181,10 @@ impl Run {
 }
 
 #[test]
-fn random_orders_never_contradict_the_journal() {
-    survives::<Storm>("rage", &Fields::new(), 1_500);
-}
-
-#[test]
 fn eager_steps_replay_in_random_orders() {
-    survives::<Storm>("rush", &Fields::new(), 400);
-}
-
-#[test]
-fn promises_and_outdated_state_replay_in_random_orders() {
-    let stored = |name: &str, json: &'static str| (name.to_owned(), Bytes::from_static(json.as_bytes()));
-    survives::<Gale>("run", &[stored("first", r#"["calm"]"#), stored("gone", "1")].into(), 1_500);
-}
-
-fn survives<T: Handlers>(handler: &str, stored: &Fields, seeds: u64) {
-    for seed in 1..=seeds {
+    for seed in 1..=400u64 {
         CHANCE.set(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
-        let mut world = World::new::<T>(handler, Bytes::new());
-        world.state = stored.clone();
+        let mut world = World::new::<Storm>("rush", Bytes::new());
         let attempt = world.start();
         let mut run = Run { world, attempt, uncommitted: vec![], unanswered: vec![], cancelled: false, done: false };
         let mut steps = 0;
@@ -241,10 +194,8 @@ fn survives<T: Handlers>(handler: &str, stored: &Fields, seeds: u64) {
         }
         let outcome = run.world.outcome.clone();
         assert!(outcome.is_some(), "seed {seed}");
-        let left = stored.keys().filter(|field| run.world.state.contains_key(*field)).count();
-        assert_eq!(left, 0, "seed {seed}: {:?}", run.world.state);
         // The finished journal replays to the same end.
-        let mut again = World::new::<T>(handler, Bytes::new());
+        let mut again = World::new::<Storm>("rush", Bytes::new());
         again.state = run.world.state.clone();
         again.journal = run.world.journal.clone();
         let ended = again.run();

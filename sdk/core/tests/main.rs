@@ -1,4 +1,6 @@
 //! Tests of the SDK without an engine.
+//!
+//! `tests/released/5a508b6` tests basic handlers, flows, versions and the HTTP client.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 extern crate abide_sdk as abide;
@@ -8,15 +10,9 @@ mod conversions;
 mod diagnostics;
 mod eager;
 mod encodings;
-mod flow;
 mod foreign;
-mod handlers;
-#[cfg(feature = "http")]
-mod http;
 mod levels;
 mod machine;
 mod non_finite;
 mod random;
 mod stored;
-mod versions;
-mod workflow;

@@ -1,4 +1,6 @@
 //! Ordinary Rust in handlers, tested against the real engine.
+//!
+//! `tests/released/5a508b6` tests the basics of the client, schedules and `World`.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 mod backlogs;
@@ -10,7 +12,6 @@ mod changed_flows;
 mod changed_names;
 mod changed_state;
 mod changed_state_events;
-mod client;
 mod collections;
 mod combined;
 mod converted_state;
@@ -47,7 +48,6 @@ mod transactions;
 mod values;
 mod watches;
 mod webhooks;
-mod world;
 
 use std::fmt::{Debug, Display};
 use std::time::Duration;
