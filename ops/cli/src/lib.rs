@@ -26,6 +26,7 @@ mod limits;
 mod manual;
 mod output;
 mod paging;
+mod parallel;
 mod projections;
 mod quotas;
 mod ranges;

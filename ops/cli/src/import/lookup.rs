@@ -10,9 +10,10 @@ use prost::Message;
 use serde::Deserialize;
 use ureq::http::Method;
 
-use super::restate::{self, Restate, in_parallel, invalid, sql_list};
+use super::restate::{self, Restate, invalid, sql_list};
 use super::row::{HexBytes, SourceInvocation};
 use crate::error::CliError;
+use crate::parallel::in_parallel;
 
 /// The largest value that a batch keeps. A larger one is read again when its turn comes.
 const KEPT_BYTES_MAX: usize = 64 << 10;

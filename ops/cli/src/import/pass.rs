@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::copy::{Copier, LOOKUPS_PER_QUERY, unknown_result};
 use super::relay::Relay;
-use super::restate::{Restate, in_parallel, invalid, sql_list};
+use super::restate::{Restate, invalid, sql_list};
 use super::row::{self, InvocationSummary, SELECT_INVOCATIONS, SourceInvocation};
 use super::signals::{self, ReceivedSignal, SentSignal, WatchedJournals};
 use super::situation::{Actions, Situation, source_id};
@@ -28,6 +28,7 @@ use super::stand_in::{Decision, StandIn};
 use super::switch::Catalog;
 use super::{MovedCounts, courier, lookup};
 use crate::error::CliError;
+use crate::parallel::in_parallel;
 
 /// The command keeps about 1 KiB for each unfinished invocation.
 const UNFINISHED_MAX: usize = 2_000_000;

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::io::{self, BufReader, Read, Seek as _};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, MapAccess, SeqAccess, Visitor};
@@ -13,6 +12,7 @@ use ureq::{Agent, Body, BodyReader};
 
 use crate::context::CliContext;
 use crate::error::CliError;
+use crate::parallel::PARALLEL_REQUESTS;
 use crate::text::{clean, shorten};
 
 /// Earlier versions do not show the arguments of queued calls.
@@ -20,7 +20,6 @@ const VERSION_MIN: [u32; 2] = [1, 8];
 const RESPONSE_BYTES_MAX: u64 = 256 << 20;
 /// The time for a whole query. Its rows arrive only as quickly as the cluster stores them.
 const QUERY_TIME: Duration = Duration::from_secs(6 * 3_600);
-const PARALLEL_REQUESTS: usize = 16;
 const ERROR_COLUMNS_MAX: usize = 500;
 
 pub(super) struct Restate {
@@ -285,24 +284,6 @@ pub(super) fn invalid(cause: impl fmt::Display) -> CliError {
 /// Returns the texts as the list of an SQL `IN`.
 pub(super) fn sql_list<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
     texts.into_iter().map(|text| format!("'{}'", text.replace('\'', "''"))).collect::<Vec<_>>().join(", ")
-}
-
-/// Sends one request for each item, several at a time.
-pub(super) fn in_parallel<T: Sync>(
-    items: &[T],
-    request: impl Fn(&T) -> Result<(), CliError> + Sync,
-) -> Result<(), CliError> {
-    let next = AtomicUsize::new(0);
-    let work = || -> Result<(), CliError> {
-        while let Some(item) = items.get(next.fetch_add(1, Ordering::Relaxed)) {
-            request(item)?;
-        }
-        Ok(())
-    };
-    std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..PARALLEL_REQUESTS.min(items.len())).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().try_for_each(|worker| worker.join().expect("a request does not panic"))
-    })
 }
 
 /// Reads `{"rows": [...]}`. The function returns whether to continue.

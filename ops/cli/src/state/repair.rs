@@ -4,6 +4,7 @@ mod requests;
 
 use std::time::Instant;
 
+use abide_api::input::quote;
 use abide_api::{Service, ServiceKind, Time};
 use abide_model::id::Millis;
 use serde::Serialize;
@@ -209,16 +210,11 @@ fn require_handler(service: &Service, name: &str) -> Result<(), CliError> {
 }
 
 fn describe_undo(args: &RepairArgs, UndoPeriod { as_of, until }: UndoPeriod) -> String {
-    let key = args.key.as_deref().map(|key| format!(" {}", shell_word(key)));
-    let prefix = args.prefix.as_deref().map(|prefix| format!(" --prefix {}", shell_word(prefix)));
-    let objects = format!("{}{}", shell_word(&args.service), key.or(prefix).unwrap_or_default());
+    let key = args.key.as_deref().map(|key| format!(" {}", quote(key)));
+    let prefix = args.prefix.as_deref().map(|prefix| format!(" --prefix {}", quote(prefix)));
+    let objects = format!("{}{}", quote(&args.service), key.or(prefix).unwrap_or_default());
     let period = format!("--as-of {} --until {}", date(as_of), date(until));
     clean(&format!("To undo this run: abide state restore {objects} --changed-by {RESTORE} {period}"))
-}
-
-fn shell_word(text: &str) -> String {
-    let is_plain = !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || "-_./@:".contains(it));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 fn describe(plan: &RepairPlan) -> String {
@@ -243,7 +239,7 @@ fn describe(plan: &RepairPlan) -> String {
     lines.extend(section(
         "Of these, a repair of the key with a later time keeps the other changes",
         &plan.later_times,
-        |it| format!("{} --as-of {}", shell_word(&it.key), date(it.as_of)),
+        |it| format!("{} --as-of {}", quote(&it.key), date(it.as_of)),
     ));
     lines.extend(section("Skipped, until the invocation that holds their key ends or is killed", &plan.held, |it| {
         format!("{} ({})", it.key, it.invocation_id)

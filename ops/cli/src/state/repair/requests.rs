@@ -3,23 +3,23 @@
 use std::time::Duration;
 
 use abide_api::{Edited, PortionStaged, RawEntry, RestorePortion, RestoredCollection, StateDigest, StateRestore, Time};
+use abide_model::error::VALUE_TAKEN;
 use abide_model::image::{EntryPortion, StateImage};
-use abide_model::index::claim::taken_field;
 use abide_model::limits::BODY_BYTES_MAX;
 use bytes::Bytes;
 use serde::Serialize;
 use ureq::http::Method;
 
-use crate::api::{HttpClient, Path};
+use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::CliError;
+use crate::parallel::in_parallel;
 use crate::state::past::PastTables;
 use crate::state::past::plan::{CountedList, RepairCandidate, RepairOrder, request_bytes};
 use crate::state::past::spool::RecordSpool;
 use crate::state::progress::ProgressBar;
 use crate::text::clean;
 
-const REQUESTS_IN_FLIGHT_MAX: usize = 16;
 const BATCH_OBJECTS_MAX: usize = 256;
 const BATCH_BYTES_SOFT_MAX: usize = 32 << 20;
 /// Collections whose entries travel in the last request. Each has up to 2,000 entries or about 1 MiB.
@@ -68,13 +68,13 @@ impl RepairSender<'_> {
     /// Returns `None` for an object that is changing or being erased.
     pub(super) fn digests(&self, keys: &[String]) -> Result<Vec<Option<StateDigest>>, CliError> {
         let service = self.order.selection.service.as_str();
-        let read = |admin: &HttpClient, key: &String| match admin
-            .get::<StateDigest>(&Path::of(["services", service, "digest"]).with("key", Some(key)))
-        {
-            Err(CliError::Answered { status: 409, .. }) => Ok(None),
-            answer => answer.map(|digest| Some(digest.read())),
-        };
-        in_parallel(&self.context.admin, keys, read).into_iter().collect()
+        let admin = self.context.admin.clone();
+        in_parallel(keys, move |key| {
+            match admin.get::<StateDigest>(&Path::of(["services", service, "digest"]).with("key", Some(key))) {
+                Err(CliError::Answered { status: 409, .. }) => Ok(None),
+                answer => answer.map(|digest| Some(digest.read())),
+            }
+        })
     }
 
     /// Restores the objects. Those with a taken unique value follow the others, whose restore may release it.
@@ -122,11 +122,12 @@ impl RepairSender<'_> {
                 Err(error) => self.settle(candidate, Err(error), round)?,
             }
         }
-        let path = Path::of(["services", &self.order.selection.service, "restore"]);
-        let send = |admin: &HttpClient, (_, request): &(RepairCandidate, StateRestore)| {
-            admin.request_with::<Edited>(&Method::POST, &path, request).map(|edited| edited.read())
-        };
-        let answers = in_parallel(&self.context.admin, &batch, send);
+        let path = &Path::of(["services", &self.order.selection.service, "restore"]);
+        let admin = self.context.admin.clone();
+        // The refusal of one object must not stop the others.
+        let answers = in_parallel(&batch, move |(_, request)| {
+            Ok(admin.request_with::<Edited>(&Method::POST, path, request).map(|edited| edited.read()))
+        })?;
         batch.into_iter().zip(answers).try_for_each(|((candidate, _), answer)| self.settle(candidate, answer, round))
     }
 
@@ -138,6 +139,8 @@ impl RepairSender<'_> {
         round: &mut RepairRound,
     ) -> Result<(), CliError> {
         let is_too_large = matches!(answer, Err(CliError::Answered { status: 413, .. }));
+        let is_taken =
+            matches!(&answer, Err(CliError::Answered { code: Some(code), .. }) if *code == VALUE_TAKEN.to_string());
         let message = match answer {
             Ok(Edited { applied: true, .. }) => {
                 round.outcome.restored += 1;
@@ -149,7 +152,6 @@ impl RepairSender<'_> {
             Err(CliError::Answered { status: 409 | 413 | 429 | 500.., message, .. }) => message,
             Err(error) => return Err(error),
         };
-        let is_taken = taken_field(&message).is_some();
         if let Some(taken) = round.taken.as_mut().filter(|_| is_taken) {
             return taken.push(&candidate);
         }
@@ -203,23 +205,4 @@ impl RepairSender<'_> {
         let path = Path::of(["services", &self.order.selection.service, "restore", "portions"]);
         Ok(self.context.admin.request_with::<PortionStaged>(&Method::POST, &path, &portion)?.read().staged)
     }
-}
-
-/// Returns the results in the order of `items`.
-fn in_parallel<T: Sync, R: Send>(
-    admin: &HttpClient,
-    items: &[T],
-    send: impl Fn(&HttpClient, &T) -> R + Sync,
-) -> Vec<R> {
-    let send = &send;
-    std::thread::scope(|scope| {
-        let threads = Vec::from_iter(items.chunks(items.len().div_ceil(REQUESTS_IN_FLIGHT_MAX).max(1)).map(|chunk| {
-            let admin = admin.clone();
-            scope.spawn(move || Vec::from_iter(chunk.iter().map(|item| send(&admin, item))))
-        }));
-        threads
-            .into_iter()
-            .flat_map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-            .collect()
-    })
 }
