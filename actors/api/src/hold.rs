@@ -237,3 +237,13 @@ fn non_empty(text: &str) -> Option<String> {
 fn id_text(bytes: &[u8]) -> Option<String> {
     InvocationId::from_bytes(bytes).map(|id| id.to_string())
 }
+
+#[cfg(test)]
+mod tests {
+    /// Only this text marks a stored pause as an import's. With other words, an operator could resume a half-imported
+    /// service.
+    #[test]
+    fn import_reason_in_every_build_is_equal() {
+        assert_eq!(super::Hold::IMPORT_REASON, "`abide import restate` has not finished its first copy");
+    }
+}

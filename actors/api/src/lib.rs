@@ -58,6 +58,7 @@ mod why;
 mod word;
 
 pub use abide_model::id::Millis;
+pub use abide_model::wording::EXPECTED_VERSION;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};

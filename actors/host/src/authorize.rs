@@ -9,6 +9,7 @@ use abide_model::effect::Work;
 use abide_model::error::{HANDLER_PANIC, NO_CODE, STATE_MISMATCH};
 use abide_model::hold::CodePhase;
 use abide_model::id::InvocationId;
+use abide_model::level;
 use abide_model::protocol::{Failure, Header, caller};
 use abide_sdk::__private::{EntrySource, has_read_only_token_headers, take_caller_read};
 use abide_sdk::AccessRequest;
@@ -184,14 +185,14 @@ fn conceal<P: Port>(env: &Env<P>, service: &BoundService, target: &Target, fault
 
 fn owner<P: Port>(env: &Env<P>, headers: &[Header]) -> Option<ResultOwner> {
     // Older replicas would store the result without it.
-    ResultOwner::of(headers).filter(|_| env.settings.format.has_authorization())
+    ResultOwner::of(headers).filter(|_| env.settings.format.level().has(level::AUTHORIZATION))
 }
 
 /// Records that the handler on this thread has just read its caller.
 fn make_private<P: Port>(env: &Env<P>, owner: &mut ResultOwner) {
     if !owner.name.is_empty() {
         // Older replicas would store the result without the exception.
-        owner.make_private(has_read_only_token_headers() && env.settings.format.has_key_lives());
+        owner.make_private(has_read_only_token_headers() && env.settings.format.level().has(level::KEY_LIVES));
     }
 }
 
@@ -218,7 +219,10 @@ pub(crate) fn with_owner<P: Port>(
             make_private(env, &mut owner);
         }
         outcome.owner = Some(Box::new(ResultOwner { has_no_effects: outcome.is_failure(), ..owner }));
-    } else if service.authorizes(Some(handler)) && service.is_keyed() && env.settings.format.has_key_lives() {
+    } else if service.authorizes(Some(handler))
+        && service.is_keyed()
+        && env.settings.format.level().has(level::KEY_LIVES)
+    {
         outcome.owner = Some(Box::new(trusted_owner(fields)));
     }
     outcome
@@ -243,7 +247,7 @@ impl FlowOwner {
         let target = &start.work.target;
         let service = env.service(&target.service).filter(|service| service.has_authorize);
         let is_needed = service.is_some_and(|service| service.authorizes(service.handler_index(&target.handler)));
-        let has_lives = is_needed && target.key.is_some() && env.settings.format.has_key_lives();
+        let has_lives = is_needed && target.key.is_some() && env.settings.format.level().has(level::KEY_LIVES);
         let Some(mut owner) = owner else {
             return has_lives.then(|| Self::trusted(start));
         };

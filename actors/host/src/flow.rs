@@ -22,9 +22,11 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::Duration;
 
+use abide_model::backoff::Backoff;
 use abide_model::command::{Access, Target};
 use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::id::InvocationId;
+use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_model::table::{Awaiting, JournalRow};
 use abide_model::trace::TraceContext;
@@ -319,7 +321,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
             let attempt = attempt.with_queries(Rc::clone(&env.queries)).with_incarnation(work.incarnation);
             let mut attempt = attempt.retrying(last_failure.as_ref());
             // The partition may know the feature level before this node does.
-            if retries.is_some() || env.settings.format.has_step_retries() {
+            if retries.is_some() || env.settings.format.level().has(level::STEP_RETRIES) {
                 attempt.schedule_retries(service.options(handler).retry.unwrap_or(env.settings.retry), retries);
                 attempt.limit_saves(env.settings.format.state_bytes_max());
             }
@@ -357,7 +359,7 @@ pub(crate) fn submit_in_background<P: Port>(env: &Rc<Env<P>>, mut order: HostReq
 /// Submits a request, retrying while the partition's queue is full and `wanted` holds. Returns
 /// whether it was submitted.
 async fn submit_with_retries<P: Port>(env: &Env<P>, mut order: HostRequest, wanted: impl Fn() -> bool) -> bool {
-    let mut delay = RETRY_MIN;
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
         match env.submit(order) {
             Ok(()) => return true,
@@ -365,10 +367,9 @@ async fn submit_with_retries<P: Port>(env: &Env<P>, mut order: HostRequest, want
             Err(refused) if refused.refusal == Refusal::ShuttingDown => return false,
             Err(refused) => order = refused.order,
         }
-        tokio::time::sleep(delay).await;
+        tokio::time::sleep(backoff.next_pause()).await;
         if !wanted() {
             return false;
         }
-        delay = (delay * 2).min(RETRY_MAX);
     }
 }

@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use abide_model::codec;
 use abide_model::command::Invoke;
-use abide_model::error::BUILD_TOO_OLD;
-use abide_model::level;
+use abide_model::level::{self, FeatureLevel};
 use abide_model::limits::SizeLimits;
 use abide_model::protocol::{Failure, scope};
 use abide_model::quota::Quotas;
@@ -45,7 +44,7 @@ impl LogFormat {
 
     /// Sets the access rules that only other nodes have. It has no effect while older builds are members.
     pub fn set_peer_rules(&self, rules: BTreeSet<CallerRule>) {
-        if self.0.level.load(Ordering::Relaxed) >= level::PEER_RULES {
+        if self.level().has(level::PEER_RULES) {
             self.0.peer_rules.set(rules);
         }
     }
@@ -70,124 +69,32 @@ impl LogFormat {
         SizeLimits::of(self.0.level.load(Ordering::Relaxed))
     }
 
-    /// Returns whether every node stores the traces of invocations.
-    pub(crate) fn has_traces(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= level::TRACES
-    }
-
-    /// Returns whether every node stores the marks that changes of code need, on targets and on schedules.
+    #[inline]
     #[must_use]
-    pub fn has_code_marks(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= level::CODE_MARKS
-    }
-
-    /// Returns whether every node runs `authorize` functions and stores the owners of results.
-    #[must_use]
-    pub fn has_authorization(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= level::AUTHORIZATION
-    }
-
-    /// Returns whether every node applies the restore of an object.
-    #[must_use]
-    pub fn has_state_restores(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= level::STATE_RESTORES
-    }
-
-    /// Returns whether every node ties results to a life of their key.
-    #[must_use]
-    pub fn has_key_lives(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= level::KEY_LIVES
-    }
-
-    /// Returns whether every node reports the headers that a watched handler reads.
-    #[must_use]
-    pub fn reports_header_reads(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= level::HEADER_READS
-    }
-
-    /// Returns whether every node evaluates the watches of deployments.
-    #[must_use]
-    pub fn has_deployed_watches(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= level::DEPLOYED_WATCHES
-    }
-
-    /// Returns whether every node keeps the order of a turn's sends and cancellations.
-    pub(crate) fn has_ordered_cancels(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= level::ORDERED_CANCELS
-    }
-
-    /// Returns whether every node stores the retries of steps.
-    pub(crate) fn has_step_retries(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= level::STEP_RETRIES
-    }
-
-    /// Checks that every node supports named timers.
-    pub(crate) fn check_named_timers(&self) -> Result<(), Failure> {
-        if self.0.level.load(Ordering::Relaxed) >= level::NAMED_TIMERS {
-            return Ok(());
-        }
-        Err(Failure::coded(503, BUILD_TOO_OLD, "some nodes run a build without named timers: upgrade them first"))
+    pub fn level(&self) -> FeatureLevel {
+        FeatureLevel(self.0.level.load(Ordering::Relaxed).into())
     }
 
     pub(crate) fn state_rules(&self) -> StateLevel {
-        StateLevel::of(self.0.level.load(Ordering::Relaxed).into())
+        StateLevel::of(self.level().0)
     }
 
-    /// Checks that every node supports collections and cluster-wide limits.
+    pub(crate) fn check_named_timers(&self) -> Result<(), Failure> {
+        self.level().require(level::NAMED_TIMERS, "without named timers")
+    }
+
     pub(crate) fn check_level_12(&self) -> Result<(), Failure> {
-        if self.0.level.load(Ordering::Relaxed) >= level::NATIVE_MESSAGES {
-            return Ok(());
-        }
-        Err(Failure::coded(
-            503,
-            BUILD_TOO_OLD,
-            "some nodes run a build without `Map`, `Log` and `Limit`: upgrade them first",
-        ))
+        self.level().require(level::NATIVE_MESSAGES, "without `Map`, `Log` and `Limit`")
     }
 
-    /// Checks that every node can delete objects and erase keys.
-    ///
-    /// # Errors
-    /// A failure with status 503 while older nodes are members.
+    /// Fails with status 503 unless every node can delete objects and erase keys.
     pub fn check_erasure(&self) -> Result<(), Failure> {
-        if self.0.level.load(Ordering::Relaxed) >= level::ERASURE {
-            return Ok(());
-        }
-        Err(Failure::coded(
-            503,
-            BUILD_TOO_OLD,
-            "some nodes run a build that cannot delete or erase: upgrade them first",
-        ))
+        self.level().require(level::ERASURE, "that cannot delete or erase")
     }
 
-    /// Returns whether every node can maintain feeds.
-    #[must_use]
-    pub fn has_feeds(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= level::FEEDS
-    }
-
-    /// Checks that every node can prepare turns.
-    ///
-    /// # Errors
-    /// A failure with status 503 while older nodes are members.
+    /// Fails with status 503 unless every node can prepare turns.
     pub fn check_transactions(&self) -> Result<(), Failure> {
-        if self.0.level.load(Ordering::Relaxed) >= level::TRANSACTIONS {
-            return Ok(());
-        }
-        let text = "some nodes run a build without transactions and unique fields: upgrade them first";
-        Err(Failure::coded(503, BUILD_TOO_OLD, text))
-    }
-
-    /// See [`level::LENIENT_TIMES`].
-    #[must_use]
-    pub fn has_lenient_times(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= level::LENIENT_TIMES
-    }
-
-    /// Returns whether every node can maintain indexes.
-    #[must_use]
-    pub fn has_indexes(&self) -> bool {
-        self.0.level.load(Ordering::Relaxed) >= level::INDEXES
+        self.level().require(level::TRANSACTIONS, "without transactions and unique fields")
     }
 
     /// Checks that every node can run an admitted invocation.
@@ -195,7 +102,7 @@ impl LogFormat {
     /// # Errors
     /// [`Inadmissible`] when it needs the scopes or limits of a format that is not in force yet.
     pub fn check(&self, invoke: &Invoke) -> Result<(), Inadmissible> {
-        if self.0.level.load(Ordering::Relaxed) >= level::SCOPES {
+        if self.level().has(level::SCOPES) {
             return Ok(());
         }
         if invoke.headers.iter().any(|header| header.key == scope::HEADER) {
@@ -215,7 +122,8 @@ mod tests {
         let format = LogFormat::default();
         for (level, accepted) in [(12, false), (13, true)] {
             format.set_features(level);
-            assert_eq!(format.check_erasure().is_ok(), accepted);
+            let refusal = format.check_erasure().err().map(|failure| (failure.code, failure.stable_code()));
+            assert_eq!(refusal, (!accepted).then_some((503, Some(abide_model::error::BUILD_TOO_OLD))));
         }
     }
 

@@ -10,8 +10,8 @@ use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::REPEATED_ARGUMENT_BYTES_MAX;
 use abide_model::protocol::scope::{self, Scope};
 use abide_model::protocol::{Call, Code, Failure, OneWayCall, RawMessage, SetState};
-use abide_model::scope_rule;
 use abide_model::transaction;
+use abide_model::{level, scope_rule};
 use abide_sdk::__private::needs_level_13;
 use abide_sdk::service::Kind;
 use abide_sdk::turn::OutgoingSend;
@@ -137,7 +137,7 @@ pub(crate) fn message<P: Port>(
             }
             None
         }
-        Code::SET_STATE if !env.settings.format.has_code_marks() => {
+        Code::SET_STATE if !env.settings.format.level().has(level::CODE_MARKS) => {
             // The machine reports a message that does not decode.
             let value = message.decode::<SetState>().ok().and_then(|set| set.value);
             check_collections(&env.settings.format, &[], value.iter().map(|value| &value.content))?;
@@ -157,7 +157,7 @@ pub(crate) fn check_collections<'a>(
     changes: &[CollectionChange],
     fields: impl IntoIterator<Item = &'a Bytes>,
 ) -> Result<(), Failure> {
-    if format.has_code_marks() || !needs_level_13(changes, fields) {
+    if format.level().has(level::CODE_MARKS) || !needs_level_13(changes, fields) {
         return Ok(());
     }
     let text = "some nodes run a build that cannot convert this field in portions, or cannot read floats and 128-bit integers in \
@@ -198,7 +198,7 @@ fn resolve<P: Port>(
     if let Some(name) = timer_name {
         timer::set_name(&env.settings.format, &mut invoke, name)?;
     }
-    if env.settings.format.has_code_marks()
+    if env.settings.format.level().has(level::CODE_MARKS)
         && (callee.is_typed
             || argument::NewArgument::of(&service.executable, number, &invoke)
                 .is_readable_here(&env.settings.containment))

@@ -154,9 +154,7 @@ impl Refusal {
     /// Returns whether this is a [`Refusal::code_elsewhere`].
     #[must_use]
     pub fn is_code_elsewhere(&self) -> bool {
-        let is_no_code =
-            |failure: &Failure| failure.metadata.iter().any(|fact| fact.value == error::NO_CODE.to_string());
-        matches!(self, Self::Invalid(failure) if failure.code == UNAVAILABLE && is_no_code(failure))
+        matches!(self, Self::Invalid(failure) if failure.code == UNAVAILABLE && failure.has_code(error::NO_CODE))
     }
 
     #[must_use]
@@ -206,7 +204,7 @@ fn code_of_check(failure: &Failure) -> Option<ErrorCode> {
         error::CONFLICT,
         error::TOO_LARGE,
     ];
-    codes.into_iter().find(|code| failure.metadata.iter().any(|fact| fact.value == code.to_string()))
+    failure.stable_code().filter(|code| codes.contains(code))
 }
 
 /// A request for a turn that may run without being in the log first.

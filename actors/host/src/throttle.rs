@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use abide_model::backoff::Backoff;
 use abide_model::command::Invoke;
 use prost::Message as _;
 
@@ -76,13 +77,12 @@ impl SendAllowance {
 
 /// Waits until handlers may send. Returns `false` once the work is no longer `wanted` or the node shuts down.
 pub(crate) async fn wait<P: Port>(env: &Env<P>, wanted: impl Fn() -> bool) -> bool {
-    let mut delay = POLL_MIN;
+    let mut backoff = Backoff::new(POLL_MIN, POLL_MAX);
     while env.settings.sends.is_spent() {
-        tokio::time::sleep(delay).await;
+        tokio::time::sleep(backoff.next_pause()).await;
         if !wanted() || env.is_draining() {
             return false;
         }
-        delay = (delay * 2).min(POLL_MAX);
     }
     true
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use abide_model::command::{Invoke, Outcome};
+use abide_model::level;
 use abide_model::protocol::Header;
 use abide_model::trace::{HEADER, Span, TRACEPARENT, TRACESTATE, TraceContext, TraceId, TraceParent, remove_header};
 
@@ -57,7 +58,7 @@ impl Tracer {
         remove_header(headers, HEADER);
         let parent = TraceParent::of(headers);
         let trace = parent.map_or_else(|| TraceId(random().max(1)), |parent| parent.trace);
-        if !self.sampler.samples(trace, parent) || !self.format.has_traces() {
+        if !self.sampler.samples(trace, parent) || !self.format.level().has(level::TRACES) {
             return None;
         }
         if parent.is_none() {

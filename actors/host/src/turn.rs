@@ -10,9 +10,9 @@ use abide_model::error::TOO_LARGE;
 use abide_model::hold::CodePhase;
 use abide_model::id::InvocationId;
 use abide_model::index::{IndexDefinition, claim};
-use abide_model::limits;
 use abide_model::protocol::{Failure, Header};
 use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext};
+use abide_model::{level, limits};
 use abide_sdk::__private::{Baseline, EntrySource, SavedState};
 use abide_sdk::service::{Fields, Instance};
 use abide_sdk::turn::{Read, Turn, TurnCancel, TurnStart};
@@ -169,11 +169,12 @@ fn run_turn<P: Port>(
         Ok(done) => done?,
         Err(panic) => return Err(TurnError::Broken(AttemptFault::panic(&panic))),
     };
+    let awaits_upgrade = |failure| TurnError::Broken(AttemptFault::missing(failure));
     if let Some(removal) = &removal {
         if let Some(failure) = request.target.and_then(|target| removal.fault(target)) {
             return Err(TurnError::Failed(failure));
         }
-        env.settings.format.check_erasure().map_err(|failure| TurnError::Broken(AttemptFault::missing(failure)))?;
+        env.settings.format.check_erasure().map_err(awaits_upgrade)?;
         if removal.deletes_object || removal.erases_own_key {
             // The same commit removes the state, so its changes stay out of the log.
             fields.clone_from(before);
@@ -184,7 +185,7 @@ fn run_turn<P: Port>(
         let format = &env.settings.format;
         let supported =
             format.check_level_12().and_then(|()| outgoing::check_collections(format, &collections, fields.values()));
-        supported.map_err(|failure| TurnError::Broken(AttemptFault::missing(failure)))?;
+        supported.map_err(awaits_upgrade)?;
         env.metrics.count_entries(&collections);
     }
     check_count(sends.len() + cancels.len()).map_err(TurnError::Failed)?;
@@ -197,21 +198,15 @@ fn run_turn<P: Port>(
     }
     let unique: Vec<_> = service.unique.iter().filter(|index| sets_value(&changes, baseline, index)).cloned().collect();
     if !unique.is_empty() {
-        env.settings
-            .format
-            .check_transactions()
-            .map_err(|failure| TurnError::Broken(AttemptFault::missing(failure)))?;
+        env.settings.format.check_transactions().map_err(awaits_upgrade)?;
     }
     if sends.iter().any(|send| outgoing::timer::is_named(&send.headers)) {
-        env.settings
-            .format
-            .check_named_timers()
-            .map_err(|failure| TurnError::Broken(AttemptFault::missing(failure)))?;
+        env.settings.format.check_named_timers().map_err(awaits_upgrade)?;
     }
     let sends = sends.into_iter().map(|send| outgoing::send(env, request.id, send));
     let mut sends = sends.collect::<Result<Vec<_>, _>>().map_err(TurnError::Failed)?;
     prepare_sends(env, service, handler, request, &mut sends);
-    if !cancels.is_empty() && env.settings.format.has_ordered_cancels() {
+    if !cancels.is_empty() && env.settings.format.level().has(level::ORDERED_CANCELS) {
         record_order(&mut sends, &cancels);
     }
     let cancels = cancels.iter().map(|cancel| Bytes::copy_from_slice(&cancel.target.to_bytes())).collect();

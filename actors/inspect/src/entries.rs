@@ -64,11 +64,7 @@ pub fn unconverted_entries(
         return Ok(BTreeMap::new());
     };
     let (from, to) = entry_range(object, collection);
-    let mut first_key = None;
-    view.scan_bytes::<Entries>(&from, &to, &mut |(_, _, key), _| {
-        first_key = Some(key);
-        ControlFlow::Break(())
-    })?;
+    let first_key = view.first::<Entries>(&from, &to)?.map(|((_, _, key), _)| key);
     Ok(inline_entries(&value, collection.head.is_log, first_key.as_deref()))
 }
 

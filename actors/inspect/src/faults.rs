@@ -40,18 +40,12 @@ pub fn letter_faults(view: &dyn RawView, last: Option<&[u8]>) -> Result<FaultPag
         if bounds.count > 0 {
             let start = if bounds.kept > 0 { 0 } else { bounds.oldest };
             let [from, to] = [start, bounds.next].map(|seq| Letters::encode_key(&(service.clone(), seq)));
-            view.scan_bytes::<Letters>(&from, &to, &mut |(name, _), letter| {
+            if let Some(((name, _), letter)) = view.first::<Letters>(&from, &to)? {
                 has_budget = inputs.take(letter.input.len());
                 let message = letter.failure.unwrap_or_default().message;
-                found.push(Fault {
-                    name,
-                    count: bounds.count,
-                    dropped: bounds.dropped,
-                    since: Some(time(letter.failed_at)),
-                    message,
-                });
-                ControlFlow::Break(())
-            })?;
+                let since = Some(time(letter.failed_at));
+                found.push(Fault { name, count: bounds.count, dropped: bounds.dropped, since, message });
+            }
         }
         Ok(if has_budget { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;

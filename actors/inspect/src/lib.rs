@@ -139,17 +139,11 @@ fn visit<T: Table>(
     view.scan_raw(from, to, &mut |key, value| {
         let left = budget.take(key.len() + value.len());
         let seen = T::decode_key(key).and_then(|row| visit(row, T::decode_value(value)?));
-        match seen {
-            Ok(ControlFlow::Continue(())) if left => ControlFlow::Continue(()),
-            Ok(_) => {
-                result = Ok(Some(RowKey::from(key)));
-                ControlFlow::Break(())
-            }
-            Err(error) => {
-                result = Err(error);
-                ControlFlow::Break(())
-            }
+        if left && matches!(seen, Ok(ControlFlow::Continue(()))) {
+            return ControlFlow::Continue(());
         }
+        result = seen.map(|_| Some(RowKey::from(key)));
+        ControlFlow::Break(())
     })?;
     result
 }

@@ -163,12 +163,7 @@ impl Tally {
 /// Returns the group's invocation that has been unchanged longest.
 pub(crate) fn oldest(view: &dyn RawView, group: &Group) -> Result<Option<Listing>, ReadError> {
     let (from, to) = group.bounds();
-    let mut first = None;
-    view.scan_bytes::<Listings>(&from, &to, &mut |listing, _| {
-        first = Some(listing);
-        ControlFlow::Break(())
-    })?;
-    Ok(first)
+    Ok(view.first::<Listings>(&from, &to)?.map(|(listing, _)| listing))
 }
 
 /// Returns the earliest failure among the group's first invocations. The index has only the time of the latest retry.

@@ -26,9 +26,6 @@ use crate::rule::index::IndexCatalog;
 use crate::{Machine, Transition};
 use writes::PendingWrites;
 
-/// Rows of a table with their keys.
-pub(crate) type KeyedRows<T> = Vec<(<T as Table>::Key, <T as Table>::Value)>;
-
 /// A key, and its row before and after.
 pub(crate) type Changed = (RowKey, Option<Bytes>, Option<Bytes>);
 
@@ -357,22 +354,9 @@ impl<'v> Txn<'v> {
         Ok(picked)
     }
 
-    /// Returns up to `limit` rows between two encoded keys, as they were before this command.
-    pub(crate) fn scan_before<T: Table>(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        limit: usize,
-    ) -> Result<KeyedRows<T>, ReadError> {
-        let mut rows = Vec::new();
-        self.view.scan_bytes::<T>(from, to, &mut |key, value| {
-            if rows.len() == limit {
-                return ControlFlow::Break(());
-            }
-            rows.push((key, value));
-            ControlFlow::Continue(())
-        })?;
-        Ok(rows)
+    /// Returns the tables as they were before this command.
+    pub(crate) fn view_before(&self) -> &dyn RawView {
+        self.view
     }
 
     /// Visits the rows between two encoded keys, as they were before this command, until `visit` returns `false`.

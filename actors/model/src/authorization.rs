@@ -119,7 +119,7 @@ impl Failure {
     /// Returns whether this is a [`Failure::not_authorized`].
     #[must_use]
     pub fn is_not_authorized(&self) -> bool {
-        self.code == FORBIDDEN && self.metadata.iter().any(|fact| fact.value == NOT_AUTHORIZED.to_string())
+        self.code == FORBIDDEN && self.has_code(NOT_AUTHORIZED)
     }
 }
 

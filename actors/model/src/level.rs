@@ -4,6 +4,32 @@
 //! The constants never change, because old logs contain entries of every level. [`crate::codec`] lists the releases.
 
 use crate::codec::{LEVEL_8, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14};
+use crate::error::BUILD_TOO_OLD;
+use crate::protocol::Failure;
+
+/// The feature level that is in force, so every node has its rules.
+#[derive(Clone, Copy, Debug)]
+pub struct FeatureLevel(pub u32);
+
+impl FeatureLevel {
+    #[inline]
+    #[must_use]
+    pub fn has(self, needed: u8) -> bool {
+        self.0 >= u32::from(needed)
+    }
+
+    /// Fails with status 503 below `needed`. `lack` describes the older build, such as "without feeds".
+    #[inline]
+    pub fn require(self, needed: u8, lack: &str) -> Result<(), Failure> {
+        self.require_with(needed, 503, format_args!("some nodes run a build {lack}: upgrade them first"))
+    }
+
+    /// Like [`Self::require`], for refusals that were released with another status or text.
+    #[inline]
+    pub fn require_with(self, needed: u8, status: u32, text: impl ToString) -> Result<(), Failure> {
+        if self.has(needed) { Ok(()) } else { Err(Failure::coded(status, BUILD_TOO_OLD, text.to_string())) }
+    }
+}
 
 /// An awakeable is completed only with its token.
 pub const AWAKEABLE_TOKENS: u8 = LEVEL_8;

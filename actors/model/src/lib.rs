@@ -16,6 +16,8 @@
 //! - [`codec`], [`level`]: the envelope of stored values; the feature level of each rule
 //! - [`limits`], [`setting`]: limits and cluster settings
 //! - [`error`], [`causes`]: codes of public errors; the text of an error and its causes
+//! - [`wording`]: the stored messages that code must recognize
+//! - [`backoff`]: pauses between retries
 //! - [`trace`]: trace context and spans
 //! - [`text`]: decoding of saved files and environment variables
 //! - [`testing`]: in-memory tables for tests
@@ -24,6 +26,7 @@
 
 pub mod access;
 pub mod authorization;
+pub mod backoff;
 pub mod batch;
 pub mod causes;
 pub mod codec;
@@ -56,6 +59,7 @@ pub mod timer;
 pub mod trace;
 pub mod transaction;
 pub mod view;
+pub mod wording;
 
 mod base62;
 mod cluster;

@@ -264,6 +264,23 @@ impl Failure {
         let metadata = vec![Metadata { key: CODE_METADATA.to_owned(), value: code.to_string() }];
         Self { code: status, message: message.into(), metadata }
     }
+
+    /// Returns the first value of the metadata `key`.
+    #[must_use]
+    pub fn fact(&self, key: &str) -> Option<&str> {
+        self.metadata.iter().find(|fact| fact.key == key).map(|fact| fact.value.as_str())
+    }
+
+    /// Returns the code of [`Failure::coded`].
+    #[must_use]
+    pub fn stable_code(&self) -> Option<ErrorCode> {
+        self.fact(CODE_METADATA)?.strip_prefix("AB")?.parse().ok().map(ErrorCode)
+    }
+
+    #[must_use]
+    pub fn has_code(&self, code: ErrorCode) -> bool {
+        self.stable_code() == Some(code)
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

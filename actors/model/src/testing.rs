@@ -7,7 +7,7 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 
 use crate::table::Table;
-use crate::view::{RawView, ReadError, RowKey, View as _, Write, WriteOp};
+use crate::view::{RawView, ReadError, RowKey, View, Write, WriteOp};
 
 /// Tables in an ordered map.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,14 +31,7 @@ impl MemoryView {
     /// If a row does not decode.
     #[must_use]
     pub fn all<T: Table>(&self) -> Vec<(T::Key, T::Value)> {
-        let (from, to) = T::whole();
-        let mut rows = Vec::new();
-        self.scan_bytes::<T>(&from, &to, &mut |key, value| {
-            rows.push((key, value));
-            ControlFlow::Continue(())
-        })
-        .expect("the rows decode");
-        rows
+        View::all::<T>(self).expect("the rows decode")
     }
 
     /// Applies the writes of one command.

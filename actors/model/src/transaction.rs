@@ -196,7 +196,7 @@ impl Failure {
     /// Returns the position of the failed part.
     #[must_use]
     pub fn part(&self) -> Option<u32> {
-        self.metadata.iter().find(|fact| fact.key == PART_METADATA)?.value.parse().ok()
+        self.fact(PART_METADATA)?.parse().ok()
     }
 }
 

@@ -8,34 +8,64 @@ use std::ops::ControlFlow;
 pub use crate::raw::{RawView, ReadError, RowKey, Write, WriteOp};
 use crate::table::Table;
 
-/// Typed reads over a [`RawView`].
+/// Rows of table `T` in key order.
+pub type KeyedRows<T> = Vec<KeyedRow<T>>;
+pub type KeyedRow<T> = (<T as Table>::Key, <T as Table>::Value);
+
+/// Typed reads over a [`RawView`]. A range includes `from` and excludes `to`.
+///
+/// Each method returns a [`ReadError`] when the store fails or a row does not decode.
 pub trait View: RawView {
     /// Returns the row of table `T` at `key`.
-    ///
-    /// # Errors
-    /// [`ReadError`] when the store fails or the row does not decode.
     fn get<T: Table>(&self, key: &T::Key) -> Result<Option<T::Value>, ReadError> {
         self.get_raw(&T::encode_key(key))?.map(|bytes| T::decode_value(&bytes)).transpose()
     }
 
     /// Returns whether table `T` has any row.
-    ///
-    /// # Errors
-    /// [`ReadError`] when the store fails.
     fn has_rows<T: Table>(&self) -> Result<bool, ReadError> {
         let (from, to) = T::whole();
-        let mut is_found = false;
-        self.scan_raw(&from, &to, &mut |_, _| {
-            is_found = true;
+        Ok(self.first_key(&from, &to)?.is_some())
+    }
+
+    /// Returns the first encoded key of a range, and decodes nothing.
+    fn first_key(&self, from: &[u8], to: &[u8]) -> Result<Option<RowKey>, ReadError> {
+        let mut first = None;
+        self.scan_raw(from, to, &mut |key, _| {
+            first = Some(key.into());
             ControlFlow::Break(())
         })?;
-        Ok(is_found)
+        Ok(first)
+    }
+
+    /// Returns the first row between two encoded keys.
+    fn first<T: Table>(&self, from: &[u8], to: &[u8]) -> Result<Option<KeyedRow<T>>, ReadError> {
+        let mut first = None;
+        self.scan_bytes::<T>(from, to, &mut |key, value| {
+            first = Some((key, value));
+            ControlFlow::Break(())
+        })?;
+        Ok(first)
+    }
+
+    /// Returns up to `limit` rows between two encoded keys, and reads no further row.
+    fn page<T: Table>(&self, from: &[u8], to: &[u8], limit: usize) -> Result<KeyedRows<T>, ReadError> {
+        let mut rows = Vec::new();
+        if limit > 0 {
+            self.scan_bytes::<T>(from, to, &mut |key, value| {
+                rows.push((key, value));
+                if rows.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+        }
+        Ok(rows)
+    }
+
+    /// Loads a whole table into memory, so the table must be small.
+    fn all<T: Table>(&self) -> Result<KeyedRows<T>, ReadError> {
+        let (from, to) = T::whole();
+        self.page::<T>(&from, &to, usize::MAX)
     }
 
     /// Visits the rows of table `T` with `from <= key < to`, in key order, until `visit` breaks.
-    ///
-    /// # Errors
-    /// [`ReadError`] when the store fails or a row does not decode.
     fn scan<T: Table>(
         &self,
         from: &T::Key,
@@ -46,9 +76,6 @@ pub trait View: RawView {
     }
 
     /// As [`View::scan`] between two encoded keys, for bounds that no key expresses (a prefix, a whole table).
-    ///
-    /// # Errors
-    /// [`ReadError`] when the store fails or a row does not decode.
     fn scan_bytes<T: Table>(
         &self,
         from: &[u8],
@@ -70,3 +97,23 @@ pub trait View: RawView {
 }
 
 impl<V: RawView + ?Sized> View for V {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::table::Settings;
+    use crate::testing::CountingView;
+
+    #[test]
+    fn page_with_any_limit_reads_only_its_rows() {
+        let key = |name: &str| Settings::encode_key(&name.to_owned());
+        let put = |name| Write { key: key(name), op: WriteOp::Put(Settings::encode_value(&Default::default())) };
+        let mut view = CountingView::default();
+        view.write(["a", "b", "c", "d"].map(put).into());
+        for (limit, expected) in [(0, ""), (1, "b"), (3, "bc")] {
+            let page = view.page::<Settings>(&key("b"), &key("d"), limit).unwrap();
+            assert_eq!(String::from_iter(page.into_iter().map(|(name, _)| name)), expected);
+            assert_eq!(view.take_visited(), expected.len());
+        }
+    }
+}

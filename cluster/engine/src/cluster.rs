@@ -30,6 +30,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
+use abide_model::level::FeatureLevel;
 use abide_placement::Wanted;
 use bytes::Bytes;
 
@@ -345,6 +346,11 @@ impl Cluster {
     /// Returns the contents of the meta tables.
     pub fn wanted(&self) -> Arc<Wanted> {
         Arc::clone(&self.0.wanted.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    #[must_use]
+    pub fn level(&self) -> FeatureLevel {
+        FeatureLevel(self.wanted().cluster.features)
     }
 
     pub fn set_wanted(&self, wanted: Wanted) {

@@ -74,6 +74,7 @@ use abide_model::effect::Answer;
 use abide_model::error::UNSUPPORTED;
 use abide_model::hold::CodeSite;
 use abide_model::id::{AwakeableId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
+use abide_model::level;
 use abide_model::protocol::{Failure, SignalId, SignalResult, caller};
 use abide_sdk::service::Kind;
 use abide_sdk::{Registry, UnknownTarget};
@@ -462,7 +463,9 @@ impl Engine {
         }
         let host = self.0.router.host();
         // No caller can repeat a send. If this build reads its argument, a leader that cannot must wait for other code.
-        if host.format().has_code_marks() && invoke.target.as_ref().is_some_and(|target| target.part.is_none()) {
+        if host.format().level().has(level::CODE_MARKS)
+            && invoke.target.as_ref().is_some_and(|target| target.part.is_none())
+        {
             let argument = NewArgument::of(&code, index, &invoke);
             let is_readable = match thread {
                 DecodingThread::Side => argument.is_readable(host.containment()).await,
@@ -607,7 +610,7 @@ impl Engine {
     /// # Errors
     /// As for [`Engine::edit`].
     pub fn migrate(&self, object: ObjectId, edit: &StateEdit) -> Result<(InvocationId, Pending), EngineError> {
-        let is_migration = self.cluster().wanted().cluster.features >= u32::from(abide_model::level::STATE_READERS);
+        let is_migration = self.cluster().level().has(level::STATE_READERS);
         let input = [edit.encode_to_vec(), MigrationMark { is_migration }.encode_to_vec()].concat();
         self.queue_edit(object, input.into(), EditKind::Change)
     }

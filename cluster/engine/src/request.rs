@@ -9,7 +9,7 @@ pub mod permission;
 use abide_host::Refusal;
 use abide_model::error::{self, ErrorCode};
 use abide_model::id::{InvocationId, Millis};
-use abide_model::protocol::Header;
+use abide_model::protocol::{Failure, Header};
 use bytes::Bytes;
 
 pub use abide_host::Retention;
@@ -122,5 +122,11 @@ impl EngineError {
 
     pub(crate) fn invalid(reason: impl Into<String>) -> Self {
         Self::Invalid { reason: reason.into() }
+    }
+}
+
+impl From<Failure> for EngineError {
+    fn from(failure: Failure) -> Self {
+        Refusal::Invalid(failure).into()
     }
 }

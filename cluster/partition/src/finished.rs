@@ -382,14 +382,8 @@ mod tests {
         let mut fed = BTreeMap::new();
         fed.extend(finished.feed.serve(crate::FeedRequest::Collect).unwrap());
         let fed = fed.iter().filter(|(_, row)| row.is_some()).map(|(key, _)| Completions::decode_key(key).unwrap());
-        let mut listed = Vec::new();
-        let (from, to) = Listings::whole();
         let view = InspectionView { tables: &tables, finished: &finished };
-        let scanned = view.scan_bytes::<Listings>(&from, &to, &mut |listing, _| {
-            listed.push(listing.invocation);
-            ControlFlow::Continue(())
-        });
-        scanned.unwrap();
+        let listed = Vec::from_iter(view.all::<Listings>().unwrap().into_iter().map(|(listing, _)| listing.invocation));
         assert!((1..100).contains(&listed.len()) && finished.flows.keys().eq(&listed));
         assert_eq!(fed.collect::<Vec<_>>(), listed);
     }

@@ -4,7 +4,6 @@
 use abide_model::id::ReplicaId;
 use abide_storage::EntryKind;
 use bytes::Bytes;
-use prost::Message as _;
 use raft::eraftpb as raft_wire;
 
 use crate::entry::plain_len;
@@ -306,11 +305,6 @@ impl Message {
     #[must_use]
     pub fn data_bytes(&self) -> usize {
         self.entries.iter().map(|entry| plain_len(&entry.data)).sum()
-    }
-
-    #[must_use]
-    pub fn wire_bytes(&self) -> usize {
-        self.encoded_len()
     }
 }
 

@@ -26,7 +26,6 @@ mod message;
 mod refusal;
 mod settings;
 
-mod backoff;
 mod codec;
 mod io;
 mod log_once;

@@ -8,13 +8,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use abide_model::backoff::Backoff;
 use tokio::{
     sync::{Notify, watch},
     time::sleep,
 };
 
 use crate::{
-    backoff::ReconnectBackoff,
     context::PeerContext,
     error::NotSent,
     identity::NodeId,
@@ -123,7 +123,7 @@ impl PeerLink {
 pub(crate) async fn run(slot: Arc<PeerLink>, context: Arc<PeerContext>, events: Arc<dyn LinkEvents>) {
     let mut target = slot.target.subscribe();
     let timing = context.settings.timing;
-    let mut backoff = ReconnectBackoff::new(timing.backoff_min, timing.backoff_max);
+    let mut backoff = Backoff::new(timing.backoff_min, timing.backoff_max);
     loop {
         let addr = target.borrow_and_update().addr.clone();
         // A joining node only sends requests by address.
@@ -135,7 +135,8 @@ pub(crate) async fn run(slot: Arc<PeerLink>, context: Arc<PeerContext>, events: 
                 if lived >= STABLE_TIME {
                     backoff.reset();
                 }
-                Some(backoff.next())
+                // Jitter of up to 50 % keeps nodes from reconnecting in step.
+                Some(backoff.next_pause().mul_f64(0.5 + fastrand::f64() / 2.0))
             };
             tokio::select! {
                 biased;

@@ -1,7 +1,6 @@
 //! The wanted state of the cluster, read from the meta tables.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 use abide_model::access::{AccessRow, TokenRow};
 use abide_model::hold::HoldsRow;
@@ -44,10 +43,7 @@ impl Wanted {
     /// [`ReadError`] when the store fails or a row does not decode; the caller must stop the process.
     pub fn read(view: &dyn RawView, previous: &Self) -> Result<Option<Self>, ReadError> {
         let Some(cluster) = view.get::<Cluster>(&())? else { return Ok(None) };
-        let mut settings = BTreeMap::new();
-        for (name, row) in all::<Settings>(view)? {
-            settings.insert(name, row.value);
-        }
+        let settings = view.all::<Settings>()?.into_iter().map(|(name, row)| (name, row.value)).collect();
         let is_known = cluster == previous.cluster && cluster.features >= u32::from(level::COUNTED_DEPLOYS);
         Ok(Some(Self {
             cluster,
@@ -69,15 +65,6 @@ impl Wanted {
     }
 }
 
-fn all<T: Table>(view: &dyn RawView) -> Result<BTreeMap<T::Key, T::Value>, ReadError>
-where
-    T::Key: Ord,
-{
-    let (from, to) = T::whole();
-    let mut rows = BTreeMap::new();
-    view.scan_bytes::<T>(&from, &to, &mut |key, value| {
-        rows.insert(key, value);
-        ControlFlow::Continue(())
-    })?;
-    Ok(rows)
+fn all<T: Table<Key: Ord>>(view: &dyn RawView) -> Result<BTreeMap<T::Key, T::Value>, ReadError> {
+    view.all::<T>().map(BTreeMap::from_iter)
 }

@@ -135,13 +135,12 @@ impl SavedErasures {
     /// # Errors
     /// [`ReadError`] when the tables cannot be read.
     pub fn add_active(&mut self, tables: &dyn RawView) -> Result<(), ReadError> {
-        let (from, to) = ActiveErasures::whole();
-        tables.scan_bytes::<ActiveErasures>(&from, &to, &mut |_, row| {
+        for (_, row) in tables.all::<ActiveErasures>()? {
             if let Some(id) = ErasureId::from_bytes(&row.erasure.id) {
                 self.insert(id, row.erasure.keys);
             }
-            ControlFlow::Continue(())
-        })
+        }
+        Ok(())
     }
 
     /// Adds the wanted erasures that a partition has finished, but whose records are missing. A copy of a store may

@@ -15,7 +15,6 @@
 //! are consistent.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 use abide_model::id::PartitionId;
 use abide_model::table::{Direction, Outbox, SequenceRow, Sequences, Table};
@@ -57,8 +56,7 @@ pub(crate) struct Raise {
 impl SequencePairs {
     pub(crate) fn read(&mut self, partition: PartitionId, view: &dyn RawView) -> Result<(), ReadError> {
         let mut receivers = BTreeSet::new();
-        let (from, to) = Sequences::whole();
-        view.scan_bytes::<Sequences>(&from, &to, &mut |(direction, other), SequenceRow { last }| {
+        for ((direction, other), SequenceRow { last }) in view.all::<Sequences>()? {
             match direction {
                 Direction::Sent => {
                     receivers.insert(other);
@@ -66,14 +64,12 @@ impl SequencePairs {
                 }
                 Direction::Taken => self.ends.entry((other, partition)).or_default().taken = last,
             }
-            ControlFlow::Continue(())
-        })?;
+        }
         for to in receivers {
-            let behind = PartitionId(to.0 + 1);
-            view.scan::<Outbox>(&(to, 0), &(behind, 0), &mut |(_, seq), _| {
+            let start = |receiver| Outbox::encode_key(&(receiver, 0));
+            if let Some(((_, seq), _)) = view.first::<Outbox>(&start(to), &start(PartitionId(to.0 + 1)))? {
                 self.ends.entry((partition, to)).or_default().kept = Some(seq);
-                ControlFlow::Break(())
-            })?;
+            }
         }
         Ok(())
     }

@@ -88,13 +88,9 @@ impl<'a> OfflineTables<'a> {
 
     /// Returns the number of the last message to each receiver.
     fn sent(&self, sender: PartitionId) -> Result<BTreeMap<PartitionId, u64>, ReadError> {
-        let mut sent = BTreeMap::new();
-        let (from, to) = Sequences::whole();
-        self.view(sender).scan_bytes::<Sequences>(&from, &to, &mut |(direction, receiver), row| {
-            sent.extend((direction == Direction::Sent).then_some((receiver, row.last)));
-            ControlFlow::Continue(())
-        })?;
-        Ok(sent)
+        let rows = self.view(sender).all::<Sequences>()?;
+        let sent = rows.into_iter().filter(|((direction, _), _)| *direction == Direction::Sent);
+        Ok(sent.map(|((_, receiver), row)| (receiver, row.last)).collect())
     }
 
     /// Returns the deliveries of the next messages up to the number `sent`.

@@ -186,7 +186,7 @@ impl Authenticator {
     }
 
     fn can_amend_entries(&self) -> bool {
-        self.0.engine.cluster().wanted().cluster.features >= u32::from(level::EARLY_AUDIT)
+        self.0.engine.cluster().level().has(level::EARLY_AUDIT)
     }
 
     /// Applies an order of the node itself. Its entry is stored first, so that a crash cannot lose it.

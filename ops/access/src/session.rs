@@ -142,7 +142,7 @@ impl Authenticator {
     }
 
     fn stores_sign_outs(&self) -> bool {
-        self.0.engine.cluster().wanted().cluster.features >= u32::from(level::SIGN_OUTS)
+        self.0.engine.cluster().level().has(level::SIGN_OUTS)
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use abide_api::Refused;
 use abide_model::error::{self, ErrorCode};
 use abide_model::id::InvocationId;
-use abide_model::protocol::{CODE_METADATA, Failure};
+use abide_model::protocol::Failure;
 use abide_remote::ManifestError;
 use abide_remote::discovery::DiscoveryError;
 use axum::http::{StatusCode, header};
@@ -100,8 +100,7 @@ impl AdminError {
         };
         let status = StatusCode::from_u16(status).expect("the status is valid");
         // Refused cluster orders carry their stable code in the metadata.
-        let stated = failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).map(|fact| fact.value.as_str());
-        let known = error::CODES.iter().map(|(code, _)| *code).find(|code| stated == Some(code.to_string().as_str()));
+        let known = failure.stable_code().filter(|stated| error::CODES.iter().any(|(code, _)| code == stated));
         let status = if matches!(known, Some(error::HANDLER_HELD | error::ON_SOURCE)) {
             StatusCode::SERVICE_UNAVAILABLE
         } else {

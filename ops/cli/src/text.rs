@@ -65,8 +65,8 @@ impl Style {
 
     /// Formats an age for a narrow column, as `3m32s` or a date.
     pub(crate) fn age(&self, at: Time) -> String {
-        let shown = self.time(at);
-        shown.strip_suffix(" ago").map_or_else(|| shown.clone(), |age| age.replace(' ', ""))
+        let passed = self.now.duration_since(at.into()).ok().filter(|_| !self.absolute);
+        passed.map_or_else(|| self.time(at), |passed| span(passed).replace(' ', ""))
     }
 
     pub(crate) fn why(&self, why: &Why) -> String {

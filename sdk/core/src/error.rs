@@ -5,11 +5,12 @@ use std::fmt;
 use std::time::Duration;
 
 use abide_model::authorization::WITHHELD_MESSAGE;
-use abide_model::error::{self, ErrorCode};
+use abide_model::error;
 use abide_model::id::InvocationId;
 use abide_model::index::claim;
 pub use abide_model::protocol::CODE_METADATA;
 use abide_model::protocol::{Failure, Metadata};
+use abide_model::wording::DEADLOCK_INTRODUCTION;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -270,18 +271,6 @@ pub(crate) fn encode_error<E: HandlerError>(error: &E) -> Failure {
     Failure { code: u32::from(error.code()), message: error.to_string(), metadata: metadata.into_iter().collect() }
 }
 
-/// The prefix of the machine's deadlock message.
-const DEADLOCK_INTRODUCTION: &str = "the call would wait for itself: ";
-
-/// Parses a code such as `AB0508`.
-fn platform_code(text: &str) -> Option<ErrorCode> {
-    text.strip_prefix("AB")?.parse().ok().map(ErrorCode)
-}
-
-pub(crate) fn metadata<'a>(failure: &'a Failure, key: &str) -> Option<&'a str> {
-    failure.metadata.iter().find(|fact| fact.key == key).map(|fact| fact.value.as_str())
-}
-
 /// The error of a call. `E` is the callee's own error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallError<E> {
@@ -329,11 +318,11 @@ impl<E: HandlerError> CallError<E> {
     #[must_use]
     pub fn from_failure(failure: &Failure) -> Self {
         let Terminal { code, message } = Terminal::of(failure);
-        let own = metadata(failure, ERROR_METADATA).and_then(|json| E::received(code, &message, json));
+        let own = failure.fact(ERROR_METADATA).and_then(|json| E::received(code, &message, json));
         if let Some(error) = own {
             return Self::Domain(error);
         }
-        match metadata(failure, CODE_METADATA).and_then(platform_code) {
+        match failure.stable_code() {
             Some(error::INVALID_REQUEST | error::TOO_LARGE) => Self::Rejected { code, message },
             Some(error::OVERLOADED | error::MAILBOX_FULL | error::RATE_LIMITED | error::SHUTTING_DOWN) => {
                 Self::Overloaded { message, retry_after: None }

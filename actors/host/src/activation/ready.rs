@@ -9,6 +9,7 @@ use abide_model::command::{
 use abide_model::effect::Work;
 use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::id::{ActivationId, InvocationId, ObjectId};
+use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_sdk::__private::EntrySource;
 use bytes::Bytes;
@@ -355,7 +356,7 @@ impl<P: Port> Activation<P> {
                     id: invoke.id.clone(),
                     accept: Some(invoke),
                     activation: ready.activation.0,
-                    base: self.env.settings.format.check_erasure().is_ok().then_some(ready.version),
+                    base: self.env.settings.format.level().has(level::ERASURE).then_some(ready.version),
                     changes: Vec::new(),
                     sends: Vec::new(),
                     outcome: Some(outcome),

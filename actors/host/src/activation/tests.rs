@@ -580,6 +580,7 @@ fn undecodable_state_is_reported() {
     bench.apply();
     for reply in [turn.try_reply(), read.try_reply()] {
         let Reply::Failure(500, message) = reply else { panic!("{reply:?}") };
+        // The machine lets a repair overtake the turn only if the stored message has this code.
         assert!(message.starts_with("AB0502") && message.contains("`n`"), "{message}");
     }
     let queued = bench.enqueue_elsewhere("add", "1");

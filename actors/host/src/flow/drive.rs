@@ -11,9 +11,8 @@ use abide_model::error::{BUILD_TOO_OLD, JOURNAL_MISMATCH};
 use abide_model::hold::{CodePhase, Hold};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::index::IndexDefinition;
-use abide_model::protocol::{
-    CODE_METADATA, Code, Failure, PLACE_METADATA, RawMessage, STACK_METADATA, SetState, Suspension,
-};
+use abide_model::level;
+use abide_model::protocol::{Code, Failure, PLACE_METADATA, RawMessage, STACK_METADATA, SetState, Suspension};
 use abide_model::protocol::{End, Output, OutputResult};
 use abide_model::quota::{JOURNAL_ENTRY_OVERHEAD_BYTES, Quotas, journal_entry_bytes};
 use abide_model::table::Awaiting;
@@ -386,7 +385,7 @@ impl<P: Port> AttemptTask<P> {
     fn append_of(&self, messages: Vec<FlowMessage>, seen: u32) -> Append {
         // The current code decides, so a flow on a kept version cannot create duplicates.
         let is_checked = messages.iter().any(|message| message.code() == Code::SET_STATE)
-            && self.env.settings.format.check_transactions().is_ok();
+            && self.env.settings.format.level().has(level::TRANSACTIONS);
         let service = is_checked.then(|| self.env.service(&self.service)).flatten();
         let mut unique = service.map(|service| service.unique.clone()).unwrap_or_default();
         unique.retain(|index| messages.iter().any(|message| is_chosen_value(message, index)));
@@ -510,10 +509,9 @@ fn has_effect(code: Code) -> bool {
 /// Classifies the failure of an attempt. A feature level that is not in force counts like missing code: the flow waits
 /// for the upgrade and keeps its retries.
 fn fault_of(failure: Failure) -> AttemptFault {
-    let level_code = BUILD_TOO_OLD.to_string();
     if failure.code == u32::from(JOURNAL_MISMATCH.0) {
         AttemptFault::mismatch(failure)
-    } else if failure.metadata.iter().any(|fact| fact.key == CODE_METADATA && fact.value == level_code) {
+    } else if failure.has_code(BUILD_TOO_OLD) {
         AttemptFault::missing(failure)
     } else {
         AttemptFault::error(failure)

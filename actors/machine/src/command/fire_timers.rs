@@ -7,7 +7,7 @@ use abide_model::limits::TIMERS_PER_COMMAND_MAX;
 use abide_model::protocol::Code;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{Completions, Invocations, Status, Table, TimerKey, TimerKind, Timers};
-use abide_model::view::ReadError;
+use abide_model::view::{ReadError, View as _};
 
 use crate::rule::sleeps::slept;
 use crate::rule::{accept, erasure, expiry, notify, part, postpone, retries, schedule, start, takeover, trace};
@@ -16,7 +16,7 @@ use crate::txn::Txn;
 pub(super) fn apply(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     takeover::proceed(txn)?;
     let (from, to) = txn.floors.due::<Timers>(txn.now());
-    let due = txn.scan_before::<Timers>(&from, &to, TIMERS_PER_COMMAND_MAX)?;
+    let due = txn.view_before().page::<Timers>(&from, &to, TIMERS_PER_COMMAND_MAX)?;
     let more = due.len() == TIMERS_PER_COMMAND_MAX;
     // Raise the floor first, because firing may set new timers that lower it again.
     txn.floors.raise::<Timers>(match due.last() {
@@ -44,7 +44,7 @@ fn next_after(txn: &Txn<'_>) -> Result<Option<Millis>, ReadError> {
     let mut from = KeyWriter::new(Timers::TAG);
     from.u64(txn.now().0.saturating_add(1));
     let (_, to) = Timers::whole();
-    Ok(txn.scan_before::<Timers>(&from.finish(), &to, 1)?.first().map(|(key, _)| key.due))
+    Ok(txn.view_before().first::<Timers>(&from.finish(), &to)?.map(|(key, _)| key.due))
 }
 
 fn fire(txn: &mut Txn<'_>, timer: TimerKey) -> Result<(), ReadError> {

@@ -4,7 +4,7 @@
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;
 use abide_model::table::{Direction, Expiries, Outbox, Sequences, Table, Timers};
-use abide_model::view::ReadError;
+use abide_model::view::{ReadError, View as _};
 use prost::Message as _;
 
 use crate::rule::{takeover, waiters};
@@ -20,11 +20,11 @@ pub(super) fn apply(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     waiters::wake_all(txn)?;
     ship_outbox(txn)?;
     let (from, to) = Timers::whole();
-    for (key, _) in txn.scan_before::<Timers>(&from, &to, 1)? {
+    if let Some((key, _)) = txn.view_before().first::<Timers>(&from, &to)? {
         txn.emit(Effect::TimerSet { due: key.due });
     }
     let (from, to) = Expiries::whole();
-    for (key, _) in txn.scan_before::<Expiries>(&from, &to, 1)? {
+    if let Some((key, _)) = txn.view_before().first::<Expiries>(&from, &to)? {
         txn.emit(Effect::TimerSet { due: key.due });
     }
     Ok(())
@@ -35,7 +35,7 @@ fn ship_outbox(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     let (mut from, end) = Outbox::whole();
     let mut messages = 0;
     let mut bytes = 0;
-    while let Some(((to, seq), message)) = txn.scan_before::<Outbox>(&from, &end, 1)?.pop() {
+    while let Some(((to, seq), message)) = txn.view_before().first::<Outbox>(&from, &end)? {
         if messages < SHIPPED_MESSAGES_MAX && bytes < SHIPPED_BYTES_SOFT_MAX {
             messages += 1;
             bytes += message.encoded_len();

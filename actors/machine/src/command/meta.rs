@@ -28,11 +28,11 @@ mod subscriptions;
 use abide_model::command::{MetaAction, MetaOrder};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{NodeId, PartitionId};
-use abide_model::table::{Cluster, NodeRow, NodeState, Nodes, Placements, Table};
-use abide_model::view::ReadError;
+use abide_model::table::{Cluster, NodeRow, NodeState, Nodes, Placements};
+use abide_model::view::{KeyedRows, ReadError, View as _};
 
 use crate::rule::refusal;
-use crate::txn::{KeyedRows, Txn};
+use crate::txn::Txn;
 
 pub(super) fn apply(txn: &mut Txn<'_>, request: u64, order: MetaOrder) -> Result<(), ReadError> {
     let action = order.action.ok_or_else(newer)?;
@@ -79,14 +79,12 @@ fn newer() -> ReadError {
 
 /// All nodes as they were before this command.
 fn nodes(txn: &Txn<'_>) -> Result<KeyedRows<Nodes>, ReadError> {
-    let (from, to) = Nodes::whole();
-    txn.scan_before::<Nodes>(&from, &to, usize::MAX)
+    txn.view_before().all::<Nodes>()
 }
 
 /// All placements as they were before this command.
 fn placements(txn: &Txn<'_>) -> Result<KeyedRows<Placements>, ReadError> {
-    let (from, to) = Placements::whole();
-    txn.scan_before::<Placements>(&from, &to, usize::MAX)
+    txn.view_before().all::<Placements>()
 }
 
 /// Returns the row of a node that belongs to the cluster.

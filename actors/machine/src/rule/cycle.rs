@@ -10,6 +10,7 @@ use abide_model::protocol::Failure;
 use abide_model::table::Invocations;
 use abide_model::transaction::Obstacle;
 use abide_model::view::ReadError;
+use abide_model::wording::DEADLOCK_INTRODUCTION;
 
 use super::accept;
 use crate::txn::Txn;
@@ -60,6 +61,6 @@ pub(crate) fn holder_of_key(chain: &[Holder], callee: &Target) -> Option<usize> 
 pub(crate) fn failure(holders: &[Holder], callee: &Target) -> Failure {
     let cycle = holders.iter().chain(holders.first());
     let keys: Vec<_> = cycle.map(|holder| format!("{}/{}", holder.service, holder.key)).collect();
-    let text = format!("the call would wait for itself: {}", keys.join(" → "));
+    let text = format!("{DEADLOCK_INTRODUCTION}{}", keys.join(" → "));
     Failure::coded(508, DEADLOCK, text).in_part_of(callee)
 }

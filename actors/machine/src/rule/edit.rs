@@ -31,6 +31,7 @@ use abide_model::limits::SizeLimits;
 use abide_model::protocol::Failure;
 use abide_model::table::{Failures, InvocationRow, Invocations, MailboxPosition, ObjectRow, Objects, Status};
 use abide_model::view::ReadError;
+use abide_model::wording::EXPECTED_VERSION;
 use bytes::Bytes;
 use prost::Message;
 
@@ -124,7 +125,8 @@ pub(crate) fn carry_out(
     let expires_at = stored.expires_at;
     if let Some(expected) = edit.expected.filter(|expected| *expected != version) {
         let text = format!(
-            "the state of {object} has version {} by writer {}, not the expected version {} by writer {}; read it again",
+            "the state of {object} has version {} by writer {}, not the {EXPECTED_VERSION} {} by writer {}; \
+             read it again",
             version.version, version.writer, expected.version, expected.writer
         );
         return Ok(EditResult { outcome: Outcome::failure(Failure::new(CONFLICT, text)), emptied: false });

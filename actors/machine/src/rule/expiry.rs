@@ -20,7 +20,7 @@ use abide_model::table::key::KeyWriter;
 use abide_model::table::{
     CompletionRow, Completions, Empty, Erasures, Expiries, Expiry, ExpiryKey, Journals, Objects, Receipts, Table,
 };
-use abide_model::view::ReadError;
+use abide_model::view::{ReadError, View as _};
 
 use super::{collection, erasure, feed, limit, promise, state, waiters};
 use crate::txn::Txn;
@@ -34,7 +34,7 @@ pub(crate) fn set(txn: &mut Txn<'_>, key: ExpiryKey) {
 /// Removes a bounded amount of expired data. Returns the next due time, or now if expired data remains.
 pub(crate) fn forget_due(txn: &mut Txn<'_>) -> Result<Option<Millis>, ReadError> {
     let (from, to) = txn.floors.due::<Expiries>(txn.now());
-    let due = txn.scan_before::<Expiries>(&from, &to, EXPIRIES_PER_COMMAND_MAX)?;
+    let due = txn.view_before().page::<Expiries>(&from, &to, EXPIRIES_PER_COMMAND_MAX)?;
     let next = match due.last() {
         Some((last, _)) if due.len() == EXPIRIES_PER_COMMAND_MAX => {
             txn.floors.raise::<Expiries>(last.due);
@@ -66,7 +66,7 @@ pub(crate) fn next(txn: &Txn<'_>) -> Result<Option<Millis>, ReadError> {
     let mut from = KeyWriter::new(Expiries::TAG);
     from.u64(txn.now().plus(1).max(floor).0);
     let (_, to) = Expiries::whole();
-    Ok(txn.scan_before::<Expiries>(&from.finish(), &to, 1)?.first().map(|(key, _)| key.due))
+    Ok(txn.view_before().first::<Expiries>(&from.finish(), &to)?.map(|(key, _)| key.due))
 }
 
 /// Removes the subject of `key` unless the entry is stale. Returns the number of rows removed.

@@ -9,8 +9,6 @@ mod follow;
 mod portion;
 mod rows;
 
-use std::ops::ControlFlow;
-
 use abide_model::effect::Answer;
 use abide_model::feed::{FeedOrder, FeedPhase, FeedRow};
 use abide_model::level;
@@ -56,13 +54,8 @@ impl ActiveFeed {
 impl FeedCatalog {
     pub(crate) fn ensure_loaded(&mut self, view: &dyn RawView) -> Result<(), ReadError> {
         if !self.is_loaded {
-            let (from, to) = FeedDefinitions::whole();
-            view.scan_bytes::<FeedDefinitions>(&from, &to, &mut |_, row| {
-                if row.phase() != FeedPhase::Absent {
-                    self.feeds.push(ActiveFeed::new(row));
-                }
-                ControlFlow::Continue(())
-            })?;
+            let rows = view.all::<FeedDefinitions>()?.into_iter().map(|(_, row)| row);
+            self.feeds.extend(rows.filter(|row| row.phase() != FeedPhase::Absent).map(ActiveFeed::new));
             self.is_loaded = true;
         }
         Ok(())

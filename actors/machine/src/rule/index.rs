@@ -17,8 +17,6 @@ mod portion;
 mod rows;
 pub(crate) mod unique;
 
-use std::ops::ControlFlow;
-
 use abide_model::effect::Answer;
 use abide_model::index::{IndexDefinitionRow, IndexId, IndexOrder, IndexOrigin, IndexPhase};
 use abide_model::level;
@@ -80,11 +78,7 @@ impl ActiveIndex {
 impl IndexCatalog {
     pub(crate) fn ensure_loaded(&mut self, view: &dyn RawView) -> Result<(), ReadError> {
         if !self.is_loaded {
-            let (from, to) = IndexDefinitions::whole();
-            view.scan_bytes::<IndexDefinitions>(&from, &to, &mut |id, row| {
-                self.indexes.push(ActiveIndex::new(id, row));
-                ControlFlow::Continue(())
-            })?;
+            self.indexes.extend(view.all::<IndexDefinitions>()?.into_iter().map(|(id, row)| ActiveIndex::new(id, row)));
             self.is_loaded = true;
         }
         Ok(())

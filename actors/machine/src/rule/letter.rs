@@ -30,7 +30,7 @@ use abide_model::protocol::{Code, Failure, Header, Input, Notification, Notifica
 use abide_model::subscription;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{InvocationRow, Journals, LetterBounds, LetterBoundsRow, LetterRow, Letters, Table};
-use abide_model::view::ReadError;
+use abide_model::view::{ReadError, View as _};
 use bytes::Bytes;
 
 use super::accept::{self, First};
@@ -208,7 +208,7 @@ fn oldest(txn: &Txn<'_>, service: &str) -> Result<Option<u64>, ReadError> {
     let mut prefix = KeyWriter::new(Letters::TAG);
     prefix.text(service);
     let (mut from, to) = prefix.prefix_bounds();
-    while let Some((key, _)) = txn.scan_before::<Letters>(&from, &to, 1)?.pop() {
+    while let Some((key, _)) = txn.view_before().first::<Letters>(&from, &to)? {
         if txn.get::<Letters>(&key)?.is_some() {
             return Ok(Some(key.1));
         }

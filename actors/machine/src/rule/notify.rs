@@ -10,6 +10,7 @@ use abide_model::protocol::{Code, Failure, Notification, NotificationId, Notific
 use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{Completions, InvocationRow, Invocations, JournalRow, Journals, Status};
 use abide_model::view::ReadError;
+use abide_model::wording::NOT_FOUND_MESSAGE;
 use bytes::Bytes;
 
 use super::{erasure, prepared, retries, schedule, start, trace};
@@ -158,6 +159,6 @@ pub(crate) fn peek(txn: &mut Txn<'_>, attach: Attach) -> Result<(), ReadError> {
 fn stored(txn: &Txn<'_>, target: InvocationId) -> Result<Outcome, ReadError> {
     Ok(match txn.get::<Completions>(&target)?.filter(|row| !erasure::hides_result(txn, row)) {
         Some(row) => row.outcome.unwrap_or_default(),
-        None => Outcome::failure(Failure::new(u32::from(NOT_FOUND.0), "not found")),
+        None => Outcome::failure(Failure::new(u32::from(NOT_FOUND.0), NOT_FOUND_MESSAGE)),
     })
 }

@@ -12,7 +12,7 @@ use abide_model::table::{
     Invocations, Lanes, MailboxPosition, MailboxRow, Mailboxes, Objects, Ready, Schedules, Status, Table, TakeoverRow,
     Takeovers,
 };
-use abide_model::view::{ReadError, RowKey};
+use abide_model::view::{ReadError, RowKey, View as _};
 use bytes::Bytes;
 
 use super::{mailbox, permit, start};
@@ -119,7 +119,7 @@ fn offer_turns<T: SlotTable>(txn: &mut Txn<'_>, from: &[u8], portion: Portion) -
     let mut rows = 0;
     let mut bytes = 0;
     // Mailboxes can be very long, so each scan reads one slot and skips to the next lane.
-    while let Some((key, slot)) = txn.scan_before::<T>(&from, &T::whole().1, 1)?.pop() {
+    while let Some((key, slot)) = txn.view_before().first::<T>(&from, &T::whole().1)? {
         if portion.is_full(rows, bytes) {
             return Ok(position(&from));
         }

@@ -6,10 +6,8 @@
 
 use abide_model::id::InvocationId;
 use abide_model::level;
-use abide_model::table::{
-    Expiries, Expiry, ExpiryKey, Group, InvocationRow, Invocations, Listings, Status, StatusKind, Table,
-};
-use abide_model::view::ReadError;
+use abide_model::table::{Expiries, Expiry, ExpiryKey, Group, InvocationRow, Invocations, Status, StatusKind, Table};
+use abide_model::view::{ReadError, View as _};
 
 use super::{expiry, start};
 use crate::txn::Txn;
@@ -24,7 +22,7 @@ const PAUSE_MS: u64 = 100;
 /// Wakes the first portion of the waiting flows.
 pub(crate) fn wake_all(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     let (from, to) = Group::listed(StatusKind::Suspended, None, None);
-    if txn.has_level(level::PERMIT_RECOVERY) && !txn.scan_before::<Listings>(&from, &to, 1)?.is_empty() {
+    if txn.has_level(level::PERMIT_RECOVERY) && txn.view_before().first_key(&from, &to)?.is_some() {
         wake(txn, &Invocations::whole().0)?;
     }
     Ok(())

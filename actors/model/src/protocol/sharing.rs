@@ -57,8 +57,8 @@ impl HeaderRead {
     #[must_use]
     pub fn of_report(outcome: &Outcome) -> Option<Self> {
         let Some(OutcomeKind::Failure(failure)) = &outcome.kind else { return None };
-        let name = &failure.metadata.iter().find(|entry| entry.key == REPORT_METADATA)?.value;
-        Some(if name == ALL { Self::All } else { Self::Named(name.clone()) })
+        let name = failure.fact(REPORT_METADATA)?;
+        Some(if name == ALL { Self::All } else { Self::Named(name.to_owned()) })
     }
 }
 

@@ -21,6 +21,7 @@ use crate::command::{FieldChange, StateVersion};
 use crate::id::ObjectId;
 use crate::level;
 use crate::raw::{RawView, ReadError, RowKey};
+use crate::view::View as _;
 
 /// The fields of an object, by name. The values of handlers in Rust are JSON.
 pub type Fields = BTreeMap<String, Bytes>;
@@ -159,15 +160,11 @@ pub fn has_fields<V: RawView + ?Sized>(view: &V, object: &ObjectId, row: &Object
     if let Some(fields) = row.fields_here()? {
         return Ok(!fields.is_empty());
     }
-    let mut found = false;
-    if !row.is_stateless() {
-        let (from, to) = fields_apart(object);
-        view.scan_raw(&from, &to, &mut |_, _| {
-            found = true;
-            ControlFlow::Break(())
-        })?;
+    if row.is_stateless() {
+        return Ok(false);
     }
-    Ok(found)
+    let (from, to) = fields_apart(object);
+    Ok(view.first_key(&from, &to)?.is_some())
 }
 
 /// Returns the fields of `object`, whose row is `row`, between two commands.
@@ -181,15 +178,10 @@ pub fn fields<V: RawView + ?Sized>(view: &V, object: &ObjectId, row: &ObjectRow)
     let mut fields = Fields::new();
     if !row.is_stateless() {
         let (from, to) = fields_apart(object);
-        let mut decoded = Ok(());
-        view.scan_raw(&from, &to, &mut |key, value| {
-            decoded = States::decode_key(key).and_then(|(_, field)| {
-                fields.insert(field, States::decode_value(value)?.value);
-                Ok(())
-            });
-            if decoded.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        view.scan_bytes::<States>(&from, &to, &mut |(_, field), stored| {
+            fields.insert(field, stored.value);
+            ControlFlow::Continue(())
         })?;
-        decoded?;
     }
     Ok(fields)
 }

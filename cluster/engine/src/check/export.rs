@@ -15,6 +15,7 @@ use abide_model::table::{
     ObjectRow, Objects, Outbox, Schedules, States, Table as _, fields,
 };
 use abide_model::view::{RawView, ReadError, View as _};
+use abide_model::wording::is_unreadable_argument;
 use bytes::Bytes;
 use prost::Message;
 
@@ -244,8 +245,7 @@ impl PageBuilder<'_> {
             },
             Letters::TAG => {
                 let letter = Letters::decode_value(value)?;
-                let is_refused =
-                    letter.failure.is_some_and(|failure| failure.code == 400 && failure.message.contains("argument"));
+                let is_refused = letter.failure.as_ref().is_some_and(is_unreadable_argument);
                 let kind = if is_refused { WorkKind::RefusedLetter } else { WorkKind::Letter };
                 letter.target.map(|target| {
                     ExportedWork::new(kind, id_text(&letter.invocation), target, letter.input).with_parts(letter.parts)

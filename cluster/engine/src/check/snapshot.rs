@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use abide_model::id::{Millis, PartitionId};
-use abide_model::table::{Deployments, NodeState, Nodes, Table as _};
+use abide_model::table::{Deployments, NodeState, Nodes};
 use abide_model::view::{RawView, ReadError, View as _};
 use abide_snapshot::{
     BackupKeyFile, FolderStore, Location, Manifest, ObjectStore, Repository, S3Credentials, SealedStore,
@@ -128,25 +128,17 @@ fn credentials() -> S3Credentials {
 }
 
 fn count_nodes(meta: &dyn RawView) -> Result<usize, ReadError> {
-    let mut nodes = 0;
-    let (from, to) = Nodes::whole();
-    meta.scan_bytes::<Nodes>(&from, &to, &mut |_, row| {
-        nodes += usize::from(row.state() != NodeState::Removed);
-        ControlFlow::Continue(())
-    })?;
-    Ok(nodes)
+    Ok(meta.all::<Nodes>()?.iter().filter(|(_, row)| row.state() != NodeState::Removed).count())
 }
 
 fn deployed_services(meta: &dyn RawView) -> Result<BTreeSet<String>, ReadError> {
     let mut names = BTreeSet::new();
-    let (from, to) = Deployments::whole();
-    meta.scan_bytes::<Deployments>(&from, &to, &mut |_, row| {
+    for (_, row) in meta.all::<Deployments>()? {
         // Nodes skip a deployment whose manifest they cannot parse, too.
         if let Ok(manifest) = abide_remote::Manifest::parse(&row.manifest) {
             names.extend(manifest.services().map(|(name, ..)| name.to_owned()));
         }
-        ControlFlow::Continue(())
-    })?;
+    }
     Ok(names)
 }
 

@@ -163,13 +163,11 @@ fn count_due_timers(view: &dyn RawView, from: Millis, now: Millis) -> u64 {
 }
 
 fn count_dead_letters(view: &dyn RawView) -> LetterBoundsRow {
-    let (from, to) = LetterBounds::whole();
     let mut total = LetterBoundsRow::default();
-    let _ = view.scan_bytes::<LetterBounds>(&from, &to, &mut |_, bounds| {
+    for (_, bounds) in view.all::<LetterBounds>().unwrap_or_default() {
         total.count += bounds.count;
         total.dropped += bounds.dropped;
-        ControlFlow::Continue(())
-    });
+    }
     total
 }
 

@@ -1,13 +1,11 @@
 //! Lets simulations observe a driver.
 
-use std::ops::ControlFlow;
-
 use abide_api::InvocationDetails;
 use abide_inspect::describe;
 use abide_model::collection::StoredCollections;
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey, ScheduleId};
-use abide_model::table::{Fields, Invocations, Schedules, Table as _};
+use abide_model::table::{Fields, Invocations, Schedules};
 use abide_model::view::View as _;
 use abide_partition::{Dropped, Partition};
 
@@ -73,13 +71,9 @@ impl<'a> Inspector<'a> {
 
     pub(crate) fn unfinished(&self) -> Result<Vec<InvocationId>, Fatal> {
         let mut ids = Vec::new();
-        let (from, to) = Invocations::whole();
         for partition in self.replicas.ids() {
-            let scanned = self.replicas.view(partition).scan_bytes::<Invocations>(&from, &to, &mut |id, _| {
-                ids.push(id);
-                ControlFlow::Continue(())
-            });
-            check_read(partition, scanned)?;
+            let rows = check_read(partition, self.replicas.view(partition).all::<Invocations>())?;
+            ids.extend(rows.into_iter().map(|(id, _)| id));
         }
         Ok(ids)
     }

@@ -4,12 +4,11 @@
 //! in portions to find them.
 
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
 
 use abide_host::HostEvent;
 use abide_model::command::Priority;
 use abide_model::id::{ObjectId, PartitionId};
-use abide_model::table::{Lanes, MailboxPosition, MailboxRow, Mailboxes, Table};
+use abide_model::table::{Lanes, MailboxPosition, MailboxRow, Mailboxes, Table as _};
 use abide_model::view::{RawView, ReadError, RowKey, View as _};
 
 use super::fatal::{Fatal, check_read};
@@ -130,7 +129,7 @@ impl MailboxScan {
         loop {
             self.position = match &self.position {
                 ScanPosition::Start => ScanPosition::Mailboxes(Mailboxes::encode_key(&(origin(), 0))),
-                ScanPosition::Mailboxes(from) => match first_row::<Mailboxes>(view, from)? {
+                ScanPosition::Mailboxes(from) => match view.first::<Mailboxes>(from, &Mailboxes::whole().1)? {
                     Some(((object, seq), slot)) if is_wanted(&object) => {
                         self.position = ScanPosition::Mailboxes(Mailboxes::encode_key(&(object.clone(), u64::MAX)));
                         let position = MailboxPosition { class: Priority::Normal, seq };
@@ -139,7 +138,8 @@ impl MailboxScan {
                     _ => ScanPosition::Lanes(Lanes::encode_key(&(origin(), Priority::ORDER[0], 0))),
                 },
                 ScanPosition::Lanes(from) => {
-                    let found = first_row::<Lanes>(view, from)?.filter(|((object, ..), _)| is_wanted(object));
+                    let found =
+                        view.first::<Lanes>(from, &Lanes::whole().1)?.filter(|((object, ..), _)| is_wanted(object));
                     let Some(((object, class, seq), slot)) = found else { return Ok(None) };
                     self.position = ScanPosition::Lanes(Lanes::encode_key(&(object.clone(), class, u64::MAX)));
                     return Ok(Some(FirstSlot { object, position: MailboxPosition { class, seq }, slot }));
@@ -147,16 +147,4 @@ impl MailboxScan {
             };
         }
     }
-}
-
-fn first_row<T: Table<Value = MailboxRow>>(
-    view: &dyn RawView,
-    from: &[u8],
-) -> Result<Option<(T::Key, MailboxRow)>, ReadError> {
-    let mut first = None;
-    view.scan_bytes::<T>(from, &T::whole().1, &mut |key, slot| {
-        first = Some((key, slot));
-        ControlFlow::Break(())
-    })?;
-    Ok(first)
 }

@@ -7,10 +7,8 @@ use abide_macros::boxed;
 use abide_model::access::{AccessAction, AccessOrder};
 use abide_model::command::{Body, MetaAction, MetaOrder};
 use abide_model::effect::Answer;
-use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::PartitionId;
 use abide_model::level;
-use abide_model::protocol::Failure;
 use abide_model::table::AccessPolicy;
 use abide_model::view::{RawView, ReadError, View};
 
@@ -36,13 +34,13 @@ impl Access {
     /// Returns whether the cluster's feature level has tokens and the audit log.
     #[must_use]
     pub fn has_tables(&self) -> bool {
-        self.router.cluster().wanted().cluster.features >= u32::from(level::ACCESS_TOKENS)
+        self.router.cluster().level().has(level::ACCESS_TOKENS)
     }
 
     /// Returns whether the cluster's feature level allows a new session key.
     #[must_use]
     pub fn can_rotate_key(&self) -> bool {
-        self.router.cluster().wanted().cluster.features >= u32::from(level::SESSION_KEY_ROTATION)
+        self.router.cluster().level().has(level::SESSION_KEY_ROTATION)
     }
 
     /// Reads the local meta replica once it has applied all acknowledged writes. `read` blocks the driver, so it must
@@ -71,18 +69,16 @@ impl Access {
     /// members.
     #[boxed]
     pub async fn order(&self, action: AccessAction) -> Result<(), EngineError> {
-        if !self.has_tables() {
-            let failure = Failure::coded(409, BUILD_TOO_OLD, "tokens can be used once all nodes are upgraded");
-            return Err(Refusal::Invalid(failure).into());
-        }
-        if matches!(action, AccessAction::RotateKey(_)) && !self.can_rotate_key() {
+        let text = "tokens can be used once all nodes are upgraded";
+        self.router.cluster().level().require_with(level::ACCESS_TOKENS, 409, text)?;
+        if matches!(action, AccessAction::RotateKey(_)) {
             let text = "the session key can be rotated once all nodes are upgraded";
-            return Err(Refusal::Invalid(Failure::coded(409, BUILD_TOO_OLD, text)).into());
+            self.router.cluster().level().require_with(level::SESSION_KEY_ROTATION, 409, text)?;
         }
         let order = Body::Meta(MetaOrder::new(MetaAction::Access(AccessOrder { action: Some(action) })));
         for repeats in 0..=REPEATS_MAX {
             match self.router.route_control(PartitionId::META, order.clone()).await {
-                Ok(Answer::Refused(failure)) => return Err(Refusal::Invalid(failure).into()),
+                Ok(Answer::Refused(failure)) => return Err(failure.into()),
                 Ok(_) => return Ok(()),
                 Err(Refusal::OutcomeUnknown) => tokio::time::sleep(REPEAT_DELAY).await,
                 Err(refusal) if repeats == 0 => return Err(refusal.into()),

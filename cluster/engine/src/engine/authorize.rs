@@ -15,12 +15,13 @@ use abide_host::{Completion, Refusal};
 use abide_model::authorization::{AccessOperation, ResultOwner};
 use abide_model::command::{Access, Form, Invoke, Outcome, OutcomeKind, Target};
 use abide_model::erasure::erased;
-use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
+use abide_model::level;
 use abide_model::limits::CLAIMS_BYTES_MAX;
 use abide_model::protocol::{CODE_METADATA, Failure, Header, caller};
 use abide_model::table::{Completions, Objects};
 use abide_model::transaction::{self, PartAddress};
+use abide_model::wording::KILLED_MESSAGE;
 use abide_sdk::Registry;
 use abide_sdk::service::{Executable, Kind};
 use bytes::Bytes;
@@ -304,7 +305,7 @@ impl Authorizer {
         };
         let code = failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).cloned();
         // Below this level, the errors that trusted handlers return have no owner either.
-        if code.is_none() && !self.router.host().format().has_key_lives() {
+        if code.is_none() && !self.router.host().format().level().has(level::KEY_LIVES) {
             return Ok(completion);
         }
         let id = completion.invocation;
@@ -389,11 +390,8 @@ impl Authorizer {
 
     /// An older leader would run a probe as a read, and store results without their owner.
     fn check_level(&self) -> Result<(), Refusal> {
-        if self.router.host().format().has_authorization() {
-            return Ok(());
-        }
         let text = "some nodes run a build without `authorize`: upgrade them first; nothing was accepted";
-        Err(Refusal::Invalid(Failure::coded(503, BUILD_TOO_OLD, text)))
+        self.router.host().format().level().require_with(level::AUTHORIZATION, 503, text).map_err(Refusal::Invalid)
     }
 
     /// Runs the functions of a target and of its later parts.
@@ -530,7 +528,7 @@ fn needs_second_check(request: &GuardedRequest, outcome: &Outcome) -> bool {
 /// Returns whether a failure has only the word by which clients recognize a cancellation or a kill.
 fn is_bare_order(outcome: &Outcome) -> bool {
     outcome.is_cancellation()
-        || matches!(&outcome.kind, Some(OutcomeKind::Failure(failure)) if failure.message == "killed")
+        || matches!(&outcome.kind, Some(OutcomeKind::Failure(failure)) if failure.message == KILLED_MESSAGE)
 }
 
 fn holds_no_data(outcome: &Outcome) -> bool {

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use abide_host::{Completion, Refusal};
+use abide_model::backoff::Backoff;
 use abide_model::batch::may_expire;
 use abide_model::command::{Access, Form};
 use abide_model::id::{InvocationId, Millis};
@@ -170,13 +171,12 @@ impl StartedCall {
     async fn ended_or_logged(mut self, engine: &Engine) -> ItemEvent {
         let invocation = self.invocation;
         let logged = async {
-            let mut pause = LOOKUP_PAUSE_MIN;
+            let mut backoff = Backoff::new(LOOKUP_PAUSE_MIN, LOOKUP_PAUSE_MAX);
             loop {
-                sleep(pause).await;
+                sleep(backoff.next_pause()).await;
                 if matches!(engine.output(invocation).await, Ok(None)) {
                     return;
                 }
-                pause = LOOKUP_PAUSE_MAX.min(pause * 2);
             }
         };
         tokio::select! {

@@ -294,7 +294,7 @@ impl Deployments {
     }
 
     fn check_features(&self, needed: u8) -> Result<(), EngineError> {
-        if self.router.cluster().wanted().cluster.features < u32::from(needed) {
+        if !self.router.cluster().level().has(needed) {
             return Err(refused(CONFLICT.0, "some nodes run a build without this feature: upgrade them first"));
         }
         Ok(())

@@ -1,12 +1,10 @@
 //! An operator's edit of single entries of a map or log.
 
-use abide_host::Refusal;
 use abide_macros::boxed;
 use abide_model::collection::EntryEdit;
 use abide_model::command::{StateEdit, StateVersion};
-use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::{InvocationId, ObjectId};
-use abide_model::protocol::Failure;
+use abide_model::level;
 use prost::Message as _;
 
 use super::{EditKind, Engine};
@@ -24,10 +22,8 @@ impl Engine {
         expected: Option<StateVersion>,
         edit: EntryEdit,
     ) -> Result<(InvocationId, Pending), EngineError> {
-        if !self.0.router.host().format().has_code_marks() {
-            let text = "some nodes run a build that cannot edit entries: upgrade them first";
-            return Err(Refusal::Invalid(Failure::coded(409, BUILD_TOO_OLD, text)).into());
-        }
+        let text = "some nodes run a build that cannot edit entries: upgrade them first";
+        self.0.router.host().format().level().require_with(level::CODE_MARKS, 409, text)?;
         let mut input = StateEdit { expected, ..StateEdit::default() }.encode_to_vec();
         input.extend(edit.encode_to_vec());
         self.0.validator.check_entries(&object, edit).await?;

@@ -4,11 +4,11 @@ mod audit;
 mod holds;
 mod postponed;
 
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use abide_host::Refusal;
 use abide_macros::boxed;
+use abide_model::backoff::Backoff;
 use abide_model::command::Body;
 use abide_model::effect::Answer;
 use abide_model::erasure::{ErasedCounts, Erasure, ErasureId, ErasureOrder, KeySelection, RECORD_RETENTION_MS};
@@ -134,14 +134,14 @@ impl Erasures {
     /// Waits for the end of an erasure, across failovers and without a time limit.
     #[boxed]
     pub async fn wait(&self, id: ErasureId) -> Result<Option<ErasureProgress>, EngineError> {
-        let mut pause = PollPause::default();
+        let mut backoff = Backoff::new(POLL_MIN, POLL_MAX);
         loop {
             match self.progress(id).await {
                 Ok(Some(progress)) if !progress.is_finished() => {}
                 Err(error) if is_transient(&error) => {}
                 other => return other,
             }
-            pause.wait().await;
+            sleep(backoff.next_pause()).await;
         }
     }
 
@@ -183,7 +183,7 @@ impl Erasures {
 
     async fn deliver_messages_of(&self, partition: PartitionId, deadline: Instant) -> Result<(), EngineError> {
         let mut last = self.reader.inspect(partition, last_sent).await?;
-        let mut pause = PollPause::default();
+        let mut backoff = Backoff::new(POLL_MIN, POLL_MAX);
         loop {
             last = self.reader.inspect(partition, move |view| unacknowledged(view, last)).await?;
             if last.is_empty() {
@@ -192,7 +192,7 @@ impl Erasures {
             if Instant::now() >= deadline {
                 return Err(Refusal::Overloaded.into());
             }
-            pause.wait().await;
+            sleep(backoff.next_pause()).await;
         }
     }
 
@@ -201,7 +201,7 @@ impl Erasures {
         let body = Body::Erasure(Box::new(order));
         for repeats in 0..=REPEATS_MAX {
             match self.router.route_control(partition, body.clone()).await {
-                Ok(Answer::Refused(failure)) => return Err(Refusal::Invalid(failure).into()),
+                Ok(Answer::Refused(failure)) => return Err(failure.into()),
                 Ok(_) => return Ok(()),
                 Err(Refusal::OutcomeUnknown) => sleep(POLL_MAX).await,
                 Err(refusal) if repeats == 0 => return Err(refusal.into()),
@@ -230,25 +230,16 @@ fn is_transient(error: &EngineError) -> bool {
 
 fn unfinished_in(view: &dyn RawView) -> Result<Vec<ErasureId>, ReadError> {
     let (from, to) = ActiveErasures::whole();
-    let mut ids = Vec::new();
-    view.scan_bytes::<ActiveErasures>(&from, &to, &mut |_, row| {
-        ids.extend(ErasureId::from_bytes(&row.erasure.id));
-        if ids.len() < UNFINISHED_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    Ok(ids)
+    let rows = view.page::<ActiveErasures>(&from, &to, UNFINISHED_MAX)?;
+    Ok(rows.iter().filter_map(|(_, row)| ErasureId::from_bytes(&row.erasure.id)).collect())
 }
 
 type OutboxKey = <Outbox as Table>::Key;
 
 /// Returns the key of the last message to each partition.
 fn last_sent(view: &dyn RawView) -> Result<Vec<OutboxKey>, ReadError> {
-    let mut keys = Vec::new();
-    let from = (Direction::Sent, PartitionId(0));
-    view.scan::<Sequences>(&from, &(Direction::Taken, PartitionId(0)), &mut |(_, to), sequence| {
-        keys.push((to, sequence.last));
-        ControlFlow::Continue(())
-    })?;
-    Ok(keys)
+    let sent = view.all::<Sequences>()?.into_iter().filter(|((direction, _), _)| *direction == Direction::Sent);
+    Ok(sent.map(|((_, to), sequence)| (to, sequence.last)).collect())
 }
 
 /// Returns the messages that are still in the outbox. An acknowledgement covers all earlier messages too.
@@ -260,17 +251,6 @@ fn unacknowledged(view: &dyn RawView, keys: Vec<OutboxKey>) -> Result<Vec<Outbox
         }
     }
     Ok(left)
-}
-
-/// A pause that doubles with each use.
-#[derive(Default)]
-struct PollPause(Duration);
-
-impl PollPause {
-    async fn wait(&mut self) {
-        self.0 = (self.0 * 2).clamp(POLL_MIN, POLL_MAX);
-        sleep(self.0).await;
-    }
 }
 
 #[cfg(test)]

@@ -114,7 +114,7 @@ impl Feeds {
 
     /// Adds the location of this node's projection. Returns whether the feed already had it.
     pub(super) async fn mark_projected(&self, service: &str, location: String) -> Result<bool, EngineError> {
-        let has_marks = self.router.cluster().wanted().cluster.features >= u32::from(level::PROJECTED_FEEDS);
+        let has_marks = self.router.cluster().level().has(level::PROJECTED_FEEDS);
         if has_marks && !self.locations().await?.get(service).is_some_and(|known| known.contains(&location)) {
             self.create_in(service, location, MARKED_PARTITION).await?;
             return Ok(false);
@@ -172,10 +172,7 @@ impl Feeds {
     }
 
     fn check_level(&self) -> Result<(), EngineError> {
-        if self.router.host().format().has_feeds() {
-            return Ok(());
-        }
-        Err(refused(503, error::BUILD_TOO_OLD, "some nodes run a build without feeds: upgrade them first"))
+        Ok(self.router.host().format().level().require(level::FEEDS, "without feeds")?)
     }
 
     /// Applies an order to one partition after the other, so the first one decides at the limit of feeds.
@@ -185,7 +182,7 @@ impl Feeds {
             let answer = self.router.route_control(partition, Body::Feed(order.clone())).await;
             let answer = answer.map_err(|refusal| if done == 0 { refusal } else { refusal.after_write() })?;
             if let Answer::Refused(failure) = answer {
-                return Err(Refusal::Invalid(failure).into());
+                return Err(failure.into());
             }
         }
         Ok(())

@@ -12,12 +12,12 @@ use abide_host::containment::Containment;
 use abide_macros::boxed;
 use abide_model::command::{Body, MetaAction, MetaOrder};
 use abide_model::effect::Answer;
-use abide_model::error::{BUILD_TOO_OLD, HANDLER_HELD};
+use abide_model::error::HANDLER_HELD;
 use abide_model::hold::{CodeSite, CopyMark, ErasedKeys, Hold, HoldAction, HoldCause, HoldOrder, HoldScope, SlowCall};
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::protocol::Failure;
-use abide_model::table;
 use abide_model::view::View as _;
+use abide_model::{level, table};
 use abide_sdk::Registry;
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -155,10 +155,8 @@ impl Holds {
         if let Some(fault) = hold.fault() {
             return Err(EngineError::invalid(fault));
         }
-        if !self.can_store() {
-            let text = "handlers can be paused once all nodes are upgraded; until then, use `handlers.paused`";
-            return Err(Refusal::Invalid(Failure::coded(409, BUILD_TOO_OLD, text)).into());
-        }
+        let text = "handlers can be paused once all nodes are upgraded; until then, use `handlers.paused`";
+        self.router.cluster().level().require_with(level::HOLDS, 409, text)?;
         self.change(HoldAction::Put(hold.clone()), 0).await?;
         Ok(self.list().into_iter().find(|known| known.cause == hold.cause && known.scope == hold.scope).unwrap_or(hold))
     }
@@ -189,7 +187,7 @@ impl Holds {
         while let Some(left) = self.list().into_iter().find(|hold| ended.contains(hold)) {
             if Instant::now() >= deadline {
                 let text = format!("node {} has not confirmed the order; try again", NodeId(left.node));
-                return Err(Refusal::Invalid(Failure::coded(503, HANDLER_HELD, text)).into());
+                return Err(Failure::coded(503, HANDLER_HELD, text).into());
             }
             tokio::time::sleep(REPORT_POLL_INTERVAL).await;
         }
@@ -209,7 +207,7 @@ impl Holds {
         if self.can_store() {
             self.store(&order).await?;
         }
-        let peers = self.peers().into_iter().filter(|(_, status)| status.features >= abide_model::level::HOLDS.into());
+        let peers = self.peers().into_iter().filter(|(_, status)| status.features >= level::HOLDS.into());
         let requests =
             peers.map(|(node, _)| self.router.request(node, PeerRequest::HoldsChanged(order.clone()), CONFIRM_TIMEOUT));
         join_all(requests).await;
@@ -259,7 +257,7 @@ impl Holds {
     }
 
     fn can_store(&self) -> bool {
-        self.router.cluster().wanted().cluster.features >= abide_model::level::HOLDS.into()
+        self.router.cluster().level().has(level::HOLDS)
     }
 
     /// Identifies this node's program, unless its file could not be read.

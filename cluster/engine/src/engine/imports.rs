@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use abide_host::Refusal;
 use abide_inspect::{self as inspect, LimitCursor};
 use abide_macros::boxed;
 use abide_model::command::Body;
 use abide_model::effect::Answer;
-use abide_model::error::{BUILD_TOO_OLD, TOO_LARGE};
+use abide_model::error::TOO_LARGE;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::import::{self, ITEMS_PER_ORDER_MAX, ImportAction, ImportOrder, ImportPage};
 use abide_model::level;
@@ -31,13 +30,10 @@ impl Imports {
     /// Applies the items of each partition in their order. After an error, some items may be applied.
     #[boxed]
     pub async fn apply(&self, order: ImportOrder) -> Result<(), EngineError> {
-        if self.router.cluster().wanted().cluster.features < u32::from(level::IMPORTS) {
-            let text = "some nodes run a build that cannot import: upgrade them first";
-            return Err(Refusal::Invalid(Failure::coded(503, BUILD_TOO_OLD, text)).into());
-        }
+        self.router.cluster().level().require(level::IMPORTS, "that cannot import")?;
         if order.items.len() > ITEMS_PER_ORDER_MAX {
             let text = format!("a request has at most {ITEMS_PER_ORDER_MAX} items");
-            return Err(Refusal::Invalid(Failure::coded(413, TOO_LARGE, text)).into());
+            return Err(Failure::coded(413, TOO_LARGE, text).into());
         }
         let mut orders: BTreeMap<PartitionId, ImportOrder> = BTreeMap::new();
         for mut item in order.items {
@@ -54,7 +50,7 @@ impl Imports {
         let answers = orders.into_iter().map(|(partition, order)| self.router.order_in(partition, Body::Import(order)));
         for answer in join_all(answers).await {
             if let Answer::Refused(failure) = answer? {
-                return Err(Refusal::Invalid(failure).into());
+                return Err(failure.into());
             }
         }
         Ok(())

@@ -81,7 +81,7 @@ impl ClusterLimits {
     /// Returns whether every node applies the release of a permit.
     #[must_use]
     pub fn can_release_permits(&self) -> bool {
-        self.router.cluster().wanted().cluster.features >= u32::from(level::PERMIT_RECOVERY)
+        self.router.cluster().level().has(level::PERMIT_RECOVERY)
     }
 
     /// Releases the permits that `holder` has of the limits with one name and tenant, and returns their number. The

@@ -1,11 +1,9 @@
 //! An operator's restore of one object to an earlier state.
 
-use abide_host::Refusal;
 use abide_model::command::StateEdit;
-use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::image::{RestoreMark, RestoreStep};
-use abide_model::protocol::Failure;
+use abide_model::level;
 use prost::Message as _;
 
 use super::{EditKind, Engine};
@@ -22,10 +20,8 @@ impl Engine {
         edit: &StateEdit,
         step: RestoreStep,
     ) -> Result<(InvocationId, Pending), EngineError> {
-        if !self.0.router.host().format().has_state_restores() {
-            let text = "some nodes run a build that cannot restore state: upgrade them first";
-            return Err(Refusal::Invalid(Failure::coded(409, BUILD_TOO_OLD, text)).into());
-        }
+        let text = "some nodes run a build that cannot restore state: upgrade them first";
+        self.0.router.host().format().level().require_with(level::STATE_RESTORES, 409, text)?;
         let input = [edit.encode_to_vec(), RestoreMark { step: Some(step) }.encode_to_vec()].concat();
         self.queue_edit(object, input.into(), EditKind::Change)
     }

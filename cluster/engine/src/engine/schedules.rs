@@ -3,7 +3,6 @@
 mod marks;
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -330,7 +329,7 @@ impl Schedules {
         let partition = self.router.partition_of(id.partition_key());
         match self.router.order_in(partition, Body::Schedule(Box::new(order))).await? {
             Answer::NotFound => Err(EngineError::UnknownSchedule { name: name.to_owned() }),
-            Answer::Refused(failure) => Err(Refusal::Invalid(failure).into()),
+            Answer::Refused(failure) => Err(failure.into()),
             Answer::Done | Answer::Appended | Answer::AlreadyCompleted | Answer::Node(_) => Ok(None),
             Answer::Created(run) => Ok(Some(run)),
         }
@@ -341,13 +340,8 @@ fn scan(view: &dyn RawView, after: Option<ScheduleId>, limit: usize) -> Result<V
     let (mut from, to) = table::Schedules::whole();
     if let Some(after) = &after {
         from = table::Schedules::encode_key(after);
+        from.extend(&[0]);
     }
-    let mut found = Vec::new();
-    view.scan_bytes::<table::Schedules>(&from, &to, &mut |id, row| {
-        if Some(id) != after && found.len() < limit {
-            found.push(ScheduleDetails { id, row: row.into() });
-        }
-        if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    Ok(found)
+    let rows = view.page::<table::Schedules>(&from, &to, limit)?;
+    Ok(rows.into_iter().map(|(id, row)| ScheduleDetails { id, row: row.into() }).collect())
 }

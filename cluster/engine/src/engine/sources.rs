@@ -10,10 +10,8 @@ use std::time::Duration;
 use abide_host::Refusal;
 use abide_model::command::{Body, MetaAction, MetaOrder};
 use abide_model::effect::Answer;
-use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::{PartitionId, PartitionKey};
 use abide_model::level;
-use abide_model::protocol::Failure;
 use abide_model::subscription::{Ingest, SourceId, SourceRow, SourceStart, SourceStatus, SubscriptionsRow};
 use abide_model::table::{self, Direction, Sequences};
 use abide_model::view::View as _;
@@ -96,10 +94,8 @@ impl SubscriptionSources {
         &self,
         mut edit: impl FnMut(&mut SubscriptionsRow) -> Result<(), E>,
     ) -> Result<SubscriptionsRow, E> {
-        if self.router.cluster().wanted().cluster.features < u32::from(level::SUBSCRIPTIONS) {
-            let text = "Kafka can be used once all nodes are upgraded";
-            return Err(refused(Failure::coded(409, BUILD_TOO_OLD, text)).into());
-        }
+        let text = "Kafka can be used once all nodes are upgraded";
+        self.router.cluster().level().require_with(level::SUBSCRIPTIONS, 409, text).map_err(EngineError::from)?;
         let mut repeats = 0;
         loop {
             let before = self.definitions().await?;
@@ -112,7 +108,7 @@ impl SubscriptionSources {
             let order = MetaOrder::new(MetaAction::Subscriptions(Box::new(row.clone())));
             match self.router.order_in(PartitionId::META, Body::Meta(order)).await? {
                 Answer::Refused(failure) if failure.code == CONFLICT_STATUS && repeats < REPEATS_MAX => repeats += 1,
-                Answer::Refused(failure) => return Err(refused(failure).into()),
+                Answer::Refused(failure) => return Err(EngineError::from(failure).into()),
                 _ => return Ok(row),
             }
         }
@@ -211,8 +207,4 @@ impl SubscriptionSources {
         let mut partitions = (0..self.router.partitions()).map(PartitionId);
         Ok(partitions.try_for_each(|partition| self.router.cluster().check_space(partition))?)
     }
-}
-
-fn refused(failure: Failure) -> EngineError {
-    Refusal::Invalid(failure).into()
 }

@@ -82,11 +82,10 @@ pub async fn announce(engine: Engine, peers: Peers, join: Vec<String>, node: Nod
 
 /// Returns the refusal if the meta group finds this build too old.
 pub(crate) async fn announce_to_meta(engine: &Engine, node: NodeId, info: NodeInfo) -> Option<JoinError> {
-    let code = BUILD_TOO_OLD.to_string();
     loop {
         let order = AnnounceNode { node: node.0, info: Some(info.clone()) };
         match meta(engine, MetaAction::Announce(order)).await {
-            Ok(Answer::Refused(failure)) if failure.metadata.iter().any(|fact| fact.value == code) => {
+            Ok(Answer::Refused(failure)) if failure.has_code(BUILD_TOO_OLD) => {
                 return Some(too_old(&failure.message));
             }
             Ok(Answer::Refused(failure)) => {

@@ -135,11 +135,6 @@ fn page(outbox: &dyn RawView, from: &[u8]) -> Result<Vec<(Bytes, Bytes)>, ReadEr
 }
 
 pub(crate) fn quotas(meta: &dyn RawView) -> Result<Quotas, ReadError> {
-    let mut values = BTreeMap::new();
-    let (from, to) = Settings::whole();
-    meta.scan_bytes::<Settings>(&from, &to, &mut |name, row| {
-        values.insert(name, row.value);
-        ControlFlow::Continue(())
-    })?;
-    Ok(Quotas::from_settings(|setting| setting.number(values.get(setting.name).map(String::as_str))))
+    let rows = BTreeMap::from_iter(meta.all::<Settings>()?);
+    Ok(Quotas::from_settings(|setting| setting.number(rows.get(setting.name).map(|row| row.value.as_str()))))
 }

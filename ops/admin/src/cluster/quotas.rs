@@ -35,7 +35,7 @@ async fn one<H: ClusterControl>(State(control): State<H>, path: QuotaPath) -> Re
 async fn set<H: ClusterControl>(State(control): State<H>, path: QuotaPath, body: Body) -> Result<Response, AdminError> {
     let subject = subject(&control, &path)?;
     let limits = limits(orders::body(body).await?)?;
-    if control.cluster().wanted().cluster.features < u32::from(level::NAMED_QUOTAS) {
+    if !control.cluster().level().has(level::NAMED_QUOTAS) {
         return Err(AdminError::conflict("quotas can be set once all nodes are upgraded"));
     }
     store(&control, subject, Some(limits.encode())).await?;

@@ -3,7 +3,6 @@
 //! The orders name entries by number, so the keys do not enter the log of meta again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 use abide_access::KeyPath;
 use abide_engine::engine::Engine;
@@ -12,7 +11,7 @@ use abide_inspect::Filter;
 use abide_model::access::{AUDIT_BATCH_MAX, AccessAction, AuditClass, AuditRedaction, AuditRedactions, AuditRow};
 use abide_model::erasure::KeySelection;
 use abide_model::id::ObjectId;
-use abide_model::table::AuditEntries;
+use abide_model::table::{AuditEntries, Table as _};
 use abide_model::view::{RawView, ReadError, View};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -113,12 +112,9 @@ pub fn without_erased_key(row: &AuditRow, is_erased: &dyn Fn(Option<&str>, &str)
 }
 
 fn step(view: &dyn RawView, class: AuditClass, from: u64) -> Result<Vec<(u64, AuditRow)>, ReadError> {
-    let mut rows = Vec::new();
-    view.scan::<AuditEntries>(&(class, from), &(class, u64::MAX), &mut |(_, number), row| {
-        rows.push((number, row));
-        if rows.len() < STEP_ROWS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    Ok(rows)
+    let key = |number| AuditEntries::encode_key(&(class, number));
+    let rows = view.page::<AuditEntries>(&key(from), &key(u64::MAX), STEP_ROWS)?;
+    Ok(rows.into_iter().map(|((_, number), row)| (number, row)).collect())
 }
 
 /// Finds a key in the path of an entry, or in the fields of the request that its detail lists.

@@ -160,6 +160,7 @@ async fn large_object_returns_exactly_across_a_restart() {
     assert!(status == 409 && answer["message"].as_str().unwrap().contains("has changed"), "{answer}");
     let (status, answer) = post(&api, "Member/restore", &restore).await;
     assert_eq!((status, taken_field(answer["message"].as_str().unwrap())), (409, Some("email")));
+    assert_eq!(answer["abide_code"], "AB0528", "the command retries a restore with this code");
     assert_eq!(digest(&api, "digest").await, spoiled);
     call(&api, "bob", "rename", "null").await;
     let (status, answer) = post(&api, "Member/restore", &restore).await;

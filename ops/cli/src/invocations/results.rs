@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use abide_model::wording::NOT_FOUND_MESSAGE;
 use serde_json::Value;
 use serde_json::value::to_raw_value;
 use ureq::http::Method;
@@ -64,7 +65,7 @@ fn print(context: &CliContext, id: &str, answer: &HttpResponse) -> Result<(), Cl
 fn failure(answer: &HttpResponse) -> CliError {
     let document: Value = serde_json::from_str(&answer.body).unwrap_or_default();
     // The ingress also reports unknown ids with the source `invocation`.
-    if document["source"] == "invocation" && document["message"] != "not found" {
+    if document["source"] == "invocation" && document["message"] != NOT_FOUND_MESSAGE {
         let code = document["code"].as_u64().unwrap_or(u64::from(answer.status));
         let message = document["message"].as_str().unwrap_or_default().to_owned();
         let abide_code = document["abide_code"].as_str().map(clean);

@@ -112,7 +112,7 @@ pub(super) fn failure_json(failure: &Failure) -> Vec<u8> {
 fn failure_body(failure: &Failure) -> IngressErrorBody<'_> {
     let metadata = failure.metadata.iter().map(|entry| (entry.key.as_str(), entry.value.as_str().into())).collect();
     let mismatch = failure.code == u32::from(error::JOURNAL_MISMATCH.0);
-    let declared = failure.metadata.iter().find(|entry| entry.key == CODE_METADATA).map(|entry| entry.value.clone());
+    let declared = failure.fact(CODE_METADATA).map(str::to_owned);
     IngressErrorBody {
         code: failure.code,
         message: &failure.message,

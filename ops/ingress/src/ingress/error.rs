@@ -7,6 +7,7 @@ use abide_model::id::InvocationId;
 use abide_model::limits;
 use abide_model::protocol::Failure;
 use abide_model::transaction::PartRequest;
+use abide_model::wording::NOT_FOUND_MESSAGE;
 use http::StatusCode;
 
 use super::directory::DirectoryCache;
@@ -104,7 +105,7 @@ pub(super) enum IngressError {
     NotCompleted,
     #[error("invocation not found")]
     InvocationNotFound,
-    #[error("not found")]
+    #[error("{NOT_FOUND_MESSAGE}")]
     AttachNotFound,
     #[error("the node is {}", .0.word())]
     NotReady(Phase),

@@ -58,8 +58,7 @@ fn is_anonymous_call(directory: &HandlerDirectory, path: &InvokePath<'_>) -> boo
 /// Removes the text of a panic or of an unreadable state, because it can quote that state.
 pub(super) fn conceal(outcome: &mut Outcome) {
     let Some(OutcomeKind::Failure(failure)) = &mut outcome.kind else { return };
-    let quotes_state = |code: &str| [HANDLER_PANIC, STATE_MISMATCH].iter().any(|known| known.to_string() == code);
-    if failure.metadata.iter().any(|fact| fact.key == CODE_METADATA && quotes_state(&fact.value)) {
+    if matches!(failure.stable_code(), Some(HANDLER_PANIC | STATE_MISMATCH)) {
         failure.message = "the handler has failed; callers with a token receive the cause".into();
         failure.metadata.retain(|fact| fact.key == CODE_METADATA);
     }

@@ -10,6 +10,7 @@ use abide_engine::driver::{DriverHandle, FOUNDER, Unsaved};
 use abide_engine::engine::Engine;
 use abide_engine::shutdown::Stop;
 use abide_engine::{clock, random};
+use abide_model::backoff::Backoff;
 use abide_model::id::Millis;
 use abide_model::table::NodeState;
 use abide_restore::{HEARTBEAT_INTERVAL_MAX, ReplayOptions, RestoreError, abandoned_clusters, resume};
@@ -230,11 +231,10 @@ impl BackupDuties {
 
     /// Until this cut, the newest backup holds the history that the restore abandoned.
     async fn save_first_cut(self, data: PathBuf) {
-        let mut pause = RETRY_PAUSE;
+        let mut backoff = Backoff::new(RETRY_PAUSE, CHECK_INTERVAL);
         while let Err(error) = self.save_cut().await {
             tracing::warn!(%error, "the restored cluster has no backup yet");
-            sleep(pause).await;
-            pause = (pause * 2).min(CHECK_INTERVAL);
+            sleep(backoff.next_pause()).await;
         }
         if let Err(error) = DataDir::remove_restore_note(&data) {
             tracing::warn!(%error, "the next start repeats the first backup");

@@ -87,7 +87,9 @@ const ATTEMPTS: &[ColumnSpec<InvocationRecord>] = &[
     ("last_attempt_deployment_id", Text, |it| it.attempted(it.deployment_id())),
     ("last_attempt_server", Text, |it| it.attempted(it.deployment.as_ref().map(|facts| non_empty(&facts.sdk)))),
     ("last_failure", Text, |it| failure_cell(it.row.last_failure.as_ref())),
-    ("last_failure_error_code", Text, |it| it.row.last_failure.as_ref().and_then(stable_code).into()),
+    ("last_failure_error_code", Text, |it| {
+        it.row.last_failure.as_ref().and_then(|last| last.fact(CODE_METADATA)).into()
+    }),
     ("last_failure_related_entry_index", U64, |_| Cell::Null),
     ("last_failure_related_entry_name", Text, |_| Cell::Null),
     ("last_failure_related_entry_type", Text, |_| Cell::Null),
@@ -233,10 +235,6 @@ fn stored_status(status: StatusKind) -> &'static str {
         StatusKind::Running | StatusKind::BackingOff => "invoked",
         other => other.word(),
     }
-}
-
-fn stable_code(failure: &Failure) -> Option<&String> {
-    failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).map(|fact| &fact.value)
 }
 
 fn non_zero(number: u64) -> Option<u64> {

@@ -10,7 +10,7 @@ use abide_model::index::key::{self, AFTER_ALL};
 use abide_model::index::{IndexDefinition, IndexField, IndexId, IndexPhase, ValueKind};
 use abide_model::protocol::scope::Scope;
 use abide_model::table::{Fields, IndexDefinitions, IndexRows, Table as _};
-use abide_model::view::RawView;
+use abide_model::view::{RawView, RowKey, View as _};
 use abide_sql::{FilterValue, Scan, ValueInterval};
 use bytes::Bytes;
 use serde_json::Value;
@@ -191,11 +191,6 @@ fn after_parts(parts: &[u8], count: usize) -> &[u8] {
     &parts[key::skip_parts(parts, 0, count)..]
 }
 
-fn first_key(view: &dyn RawView, range: &Range<Vec<u8>>) -> ScanResult<Option<Vec<u8>>> {
-    let mut first = None;
-    let scanned = view.scan_raw(&range.start, &range.end, &mut |key, _| {
-        first = Some(key.to_vec());
-        ControlFlow::Break(())
-    });
-    scanned.map(|()| first).map_err(unavailable)
+fn first_key(view: &dyn RawView, range: &Range<Vec<u8>>) -> ScanResult<Option<RowKey>> {
+    view.first_key(&range.start, &range.end).map_err(unavailable)
 }

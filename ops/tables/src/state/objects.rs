@@ -1,7 +1,5 @@
 //! Visits the objects of one service, through an index where a partition has a suitable one.
 
-use std::ops::ControlFlow;
-
 use abide_model::id::ObjectId;
 use abide_model::index::IndexOrigin;
 use abide_model::table::{IndexDefinitions, IndexRows, ObjectRow, Objects, States, Table as _};
@@ -70,15 +68,13 @@ impl StateValueFilter {
     /// Returns a lookup for each index of an operator that starts with the field. The definitions come from the
     /// partition itself, because a stale read must not need a leader.
     pub(super) fn lookups(&self, view: &dyn RawView) -> ScanResult<Vec<IndexLookup>> {
-        let (from, to) = IndexDefinitions::whole();
         let mut lookups = Vec::new();
-        let scanned = view.scan_bytes::<IndexDefinitions>(&from, &to, &mut |_, row| {
+        for (_, row) in view.all::<IndexDefinitions>().map_err(unavailable)? {
             let is_of_operator = matches!(row.origin(), IndexOrigin::Operator | IndexOrigin::OperatorPublic);
             if is_of_operator && row.definition.service == self.service {
                 lookups.extend(IndexLookup::of_stored(&row.definition, &self.field, &self.values));
             }
-            ControlFlow::Continue(())
-        });
-        scanned.map(|()| lookups).map_err(unavailable)
+        }
+        Ok(lookups)
     }
 }

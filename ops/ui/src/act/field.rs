@@ -1,7 +1,7 @@
 //! The state editor. An edit fails if the state has changed since the form was opened, and the form then shows both
 //! values.
 
-use abide_api::{Collection, Edited, State, StateChange};
+use abide_api::{Collection, EXPECTED_VERSION, Edited, State, StateChange};
 use axum::http::{Method, StatusCode};
 use maud::html;
 
@@ -68,7 +68,7 @@ pub(super) async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiErro
 
 /// Replaces the API's comparison of versions, which the UI does not show.
 fn explain(error: ApiError) -> ApiError {
-    if error.status == StatusCode::CONFLICT && error.message.contains("expected version") {
+    if error.status == StatusCode::CONFLICT && error.message.contains(EXPECTED_VERSION) {
         return ApiError::new(error.status, "The object has changed since you opened this form.");
     }
     error.at("value")

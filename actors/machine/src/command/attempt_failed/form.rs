@@ -18,6 +18,7 @@ use abide_model::protocol::{Code, Failure, Input, Notification, RawMessage};
 use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{InvocationRow, Journals, Ready};
 use abide_model::view::ReadError;
+use abide_model::wording::DEADLOCK_INTRODUCTION;
 use bytes::Bytes;
 
 use crate::rule::complete::{self, EndCause, Record};
@@ -72,8 +73,7 @@ pub(super) fn change(
     let wanted = target.exclusive_object();
     if let Some(place) = cycle::holder_of_key(&row.chain, &target).filter(|_| held.is_none()) {
         if !txn.has_level(level::LATE_CALLS_BACK) || cycle::is_unfinished(txn, &row.chain[place])? {
-            let text =
-                format!("the call would wait for itself: {target} has become exclusive, and its caller holds the key");
+            let text = format!("{DEADLOCK_INTRODUCTION}{target} has become exclusive, and its caller holds the key");
             let outcome = Outcome::failure(Failure::coded(508, DEADLOCK, text));
             return complete::complete(txn, id, &row, outcome, EndCause::Exhaustion, Record::Retained);
         }

@@ -6,7 +6,6 @@ use abide_model::command::{
 };
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{NodeId, PartitionId};
-use abide_model::protocol::CODE_METADATA;
 use abide_model::table::{NodeRow, NodeState, Nodes, PlacementRow, Placements};
 
 use crate::testing::World;
@@ -88,8 +87,7 @@ pub(super) fn unchanged(world: &mut World, action: MetaAction) -> Answer {
 /// Returns the stable code of a refusal.
 pub(super) fn code(answer: Answer) -> u16 {
     let Answer::Refused(failure) = answer else { panic!("a refusal, not {answer:?}") };
-    let code = failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).expect("a refusal has a code");
-    code.value.trim_start_matches("AB").parse().unwrap()
+    failure.stable_code().expect("a refusal has a code").0
 }
 
 pub(super) fn node(world: &World, node: u32) -> NodeRow {

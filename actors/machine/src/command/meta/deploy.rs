@@ -15,8 +15,8 @@ use abide_model::command::{Deploy, Undeploy};
 use abide_model::effect::Answer;
 use abide_model::level;
 use abide_model::limits;
-use abide_model::table::{Cluster, DeploymentRow, Deployments, Table};
-use abide_model::view::ReadError;
+use abide_model::table::{Cluster, DeploymentRow, Deployments};
+use abide_model::view::{ReadError, View as _};
 
 use crate::rule::refusal;
 use crate::txn::Txn;
@@ -31,8 +31,7 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, order: Deploy) -> Result<Answer, Read
         let text = format!("its description has {} bytes, and {} is the most", row.manifest.len(), sizes.manifest);
         return Ok(refusal::invalid(text));
     }
-    let (from, to) = Deployments::whole();
-    let known = txn.scan_before::<Deployments>(&from, &to, usize::MAX)?;
+    let known = txn.view_before().all::<Deployments>()?;
     if let Some((other, _)) = known.iter().find(|(id, known)| *id != order.id && known.uri == row.uri) {
         return Ok(refusal::conflict(format!("{} is registered as {other} already", row.uri)));
     }

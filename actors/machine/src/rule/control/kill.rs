@@ -8,6 +8,7 @@ use abide_model::level;
 use abide_model::protocol::{Code, Failure, Notification, NotificationResult};
 use abide_model::table::{InvocationRow, Journals};
 use abide_model::view::ReadError;
+use abide_model::wording::KILLED_MESSAGE;
 
 use super::has_started;
 use crate::rule::complete::{self, EndCause, Record};
@@ -31,7 +32,7 @@ pub(super) fn kill(txn: &mut Txn<'_>, id: InvocationId, row: InvocationRow) -> R
         let creator = spares_joined.then(|| id.to_bytes().to_vec());
         route::send(txn, OutboxBody::Control(Control { creator, ..Control::new(child, Verb::Kill) }))?;
     }
-    let outcome = Outcome::failure(Failure::new(KILLED, "killed"));
+    let outcome = Outcome::failure(Failure::new(KILLED, KILLED_MESSAGE));
     let record = if has_started(&row) { Record::Retained } else { Record::Withdrawn };
     complete::complete(txn, id, &row, outcome, EndCause::Order, record)?;
     Ok(Answer::Done)

@@ -2,12 +2,11 @@
 //! while nothing is being erased.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
 
 use abide_model::command::{Response, Target};
 use abide_model::erasure::{ActiveErasureRow, ErasureId, ErasurePhase, KeySelection};
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::table::{ActiveErasures, ErasedRequests, ErasureSpreads, Table, TrackedServices};
+use abide_model::table::{ActiveErasures, ErasedRequests, ErasureSpreads, TrackedServices};
 use abide_model::view::{RawView, ReadError, View as _};
 
 /// The point of the log at which an erasure took effect.
@@ -103,26 +102,14 @@ impl ErasureIndex {
 
     #[cold]
     fn load(&mut self, view: &dyn RawView) -> Result<(), ReadError> {
-        let (from, to) = ActiveErasures::whole();
-        view.scan_bytes::<ActiveErasures>(&from, &to, &mut |number, row| {
+        for (number, row) in view.all::<ActiveErasures>()? {
             self.set(number, &row);
-            ControlFlow::Continue(())
-        })?;
-        let (from, to) = ErasedRequests::whole();
-        view.scan_raw(&from, &to, &mut |_, _| {
-            self.may_have_remains = true;
-            ControlFlow::Break(())
-        })?;
-        let (from, to) = TrackedServices::whole();
-        view.scan_bytes::<TrackedServices>(&from, &to, &mut |service, _| {
-            self.tracked.insert(service);
-            ControlFlow::Continue(())
-        })?;
-        let (from, to) = ErasureSpreads::whole();
-        view.scan_bytes::<ErasureSpreads>(&from, &to, &mut |id, row| {
+        }
+        self.may_have_remains |= view.has_rows::<ErasedRequests>()?;
+        self.tracked.extend(view.all::<TrackedServices>()?.into_iter().map(|(service, _)| service));
+        for (id, row) in view.all::<ErasureSpreads>()? {
             self.spreading.extend(InvocationId::from_bytes(&row.first.started_by).map(|starter| (starter, id)));
-            ControlFlow::Continue(())
-        })?;
+        }
         self.is_loaded = true;
         Ok(())
     }

@@ -3,7 +3,7 @@
 use abide_model::collection::row_key;
 use abide_model::feed::subject_key;
 use abide_model::table::{Entries, FieldsPlace, ObjectRow, Objects, States, Table as _, fields_apart};
-use abide_model::view::{ReadError, RowKey, WriteOp};
+use abide_model::view::{ReadError, RowKey, View as _, WriteOp};
 use bytes::Bytes;
 
 use super::ActiveFeed;
@@ -23,7 +23,7 @@ pub(super) fn objects(txn: &mut Txn<'_>, feed: &mut ActiveFeed) -> Result<(), Re
         }
         if has_data(&key, &after, |from, to| txn.first_keys::<States>(from, to, 1))? {
             feed.record_change(txn, subject_key(&key))?;
-        } else if has_data(&key, &before, |from, to| txn.scan_before::<States>(from, to, 1))? {
+        } else if has_data(&key, &before, |from, to| txn.view_before().page::<States>(from, to, 1))? {
             feed.record_removal(txn, subject_key(&key))?;
         }
     }

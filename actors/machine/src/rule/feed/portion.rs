@@ -2,7 +2,7 @@
 
 use abide_model::feed::{FeedPhase, change_key};
 use abide_model::table::{Expiry, ExpiryKey, FeedChanges};
-use abide_model::view::ReadError;
+use abide_model::view::{ReadError, View as _};
 use bytes::Bytes;
 
 use super::ActiveFeed;
@@ -19,7 +19,7 @@ pub(super) fn run(txn: &mut Txn<'_>, feed: &mut ActiveFeed) -> Result<(), ReadEr
     let first = change_key(&feed.row.service, 0);
     let end = change_key(&feed.row.service, u64::MAX);
     let cursor = std::mem::take(&mut feed.row.cursor);
-    let rows = txn.scan_before::<FeedChanges>(std::cmp::max(&*cursor, &*first), &end, PORTION_ROWS + 1)?;
+    let rows = txn.view_before().page::<FeedChanges>(std::cmp::max(&*cursor, &*first), &end, PORTION_ROWS + 1)?;
     for ((_, number), _) in rows.iter().take(PORTION_ROWS) {
         feed.forget_change(txn, *number)?;
     }

@@ -5,7 +5,7 @@ use abide_model::id::ObjectId;
 use abide_model::index::key::AFTER_ALL;
 use abide_model::index::{IndexId, IndexPhase};
 use abide_model::table::{Expiry, ExpiryKey, IndexCounts, IndexDefinitions, IndexRows, ObjectRow, Objects, Table};
-use abide_model::view::ReadError;
+use abide_model::view::{ReadError, View as _};
 use bytes::Bytes;
 
 use super::{ActiveIndex, rows, unique};
@@ -65,7 +65,7 @@ pub(crate) fn pass_erased(txn: &mut Txn<'_>, keys: &KeySelection) -> Result<(), 
         let mut row = index.row.clone();
         for cursor in row.claim_cursor.iter_mut().chain([&mut row.cursor]) {
             if from[..] <= cursor[..] && cursor[..] < to[..] {
-                let next = txn.scan_before::<Objects>(&to, &index.objects_end, 1)?.pop();
+                let next = txn.view_before().first::<Objects>(&to, &index.objects_end)?;
                 let next = next.map(|(object, _)| Objects::encode_key(&object));
                 *cursor = Bytes::copy_from_slice(next.as_ref().unwrap_or(&index.objects_end));
             }
@@ -113,7 +113,7 @@ fn walk(
     mut visit: impl FnMut(&mut Txn<'_>, &ObjectId, &ObjectRow) -> Result<usize, ReadError>,
 ) -> Result<Option<Bytes>, ReadError> {
     let from = std::cmp::max(cursor, &*index.first_object);
-    let objects = txn.scan_before::<Objects>(from, &index.objects_end, PORTION_ROWS + 1)?;
+    let objects = txn.view_before().page::<Objects>(from, &index.objects_end, PORTION_ROWS + 1)?;
     let mut bytes = 0;
     for (count, (object, row)) in objects.into_iter().enumerate() {
         if count == PORTION_ROWS || bytes >= PORTION_BYTES_SOFT_MAX {
@@ -133,7 +133,7 @@ fn sweep<T: Table<Key = (IndexId, Bytes)>>(txn: &mut Txn<'_>, index: &ActiveInde
     if *from >= *end {
         return Ok(None);
     }
-    let mut rows = txn.scan_before::<T>(from, &end, PORTION_ROWS + 1)?.into_iter();
+    let mut rows = txn.view_before().page::<T>(from, &end, PORTION_ROWS + 1)?.into_iter();
     for (key, _) in rows.by_ref().take(PORTION_ROWS) {
         txn.delete::<T>(&key);
     }

@@ -7,7 +7,7 @@ use abide_model::limits::INDEX_FIELDS_MAX;
 use abide_model::table::{
     CountRow, FieldsPlace, IndexCounts, IndexRows, ObjectRow, Objects, States, Table as _, fields_apart, inline_field,
 };
-use abide_model::view::{ReadError, RowKey};
+use abide_model::view::{ReadError, RowKey, View as _};
 use bytes::Bytes;
 
 use super::{ActiveIndex, unique};
@@ -104,7 +104,7 @@ pub(super) fn values(
     let (from, to) = fields_apart(&object);
     let has_state = values.iter().any(Option::is_some)
         || match side {
-            CommandSide::Before => !txn.scan_before::<States>(&from, &to, 1)?.is_empty(),
+            CommandSide::Before => txn.view_before().first_key(&from, &to)?.is_some(),
             CommandSide::After => !txn.first_keys::<States>(&from, &to, 1)?.is_empty(),
         };
     Ok(has_state.then_some(values))

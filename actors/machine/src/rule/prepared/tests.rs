@@ -494,7 +494,14 @@ fn holder_that_attaches_to_the_transaction_is_reported_as_the_cause() {
     let messages = vec![OutboxMessage::new(OutboxBody::Attach(attach)), obstacle];
     pair.of(a).apply(Body::Deliver(Deliver { from: 1, first: 1, messages, cut: 0 }));
     let failure = pair.of(a).rows.row::<Invocations>(&id_on(a, 1)).unwrap().last_failure.unwrap();
-    assert!(failure.message.contains("the holder waits for this transaction"), "{failure:?}");
+    // The machine finds the holder in this stored text, and compares it between tries, so the words must never change.
+    let stored = format!(
+        "the key was not free within {} ms, because invocation {} holds it; nothing was changed; \
+         the holder waits for this transaction, so cancel one of them",
+        abide_model::limits::PART_WAIT_MS,
+        id_on(b, 2)
+    );
+    assert!(failure.message.ends_with(&stored), "{failure:?}");
 }
 
 #[test]

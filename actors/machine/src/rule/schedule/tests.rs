@@ -226,6 +226,7 @@ fn run_that_ends_is_counted() {
     world.fail(id(11), Next::Fail(true));
     let now = row(&world);
     assert_eq!((now.active, now.failed), (vec![bytes(id(12))], 1));
+    // Inspection recognizes the fault of the last run by the id at the start of this stored text.
     assert_eq!(now.last_fault, format!("{}: boom (code 500)", id(11)));
     // A run reports its failure to the schedule, so it leaves no dead letter.
     assert!(world.rows.all::<abide_model::table::Letters>().is_empty());

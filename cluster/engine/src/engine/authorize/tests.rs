@@ -1,4 +1,5 @@
 use abide_model::codec::LEVEL_12;
+use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::NodeId;
 use abide_sdk::prelude::{AccessRequest, Turn, handlers, object};
 

@@ -3,7 +3,6 @@
 //! Partitions send no messages to the meta group. The partition that starts an erasure therefore keeps its facts until
 //! its leader has written the entry. A failover between the two commits can repeat an entry, but loses none.
 
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use abide_macros::boxed;
@@ -84,12 +83,7 @@ impl Erasures {
 
 fn unaudited(view: &dyn RawView) -> Result<Vec<(ErasureId, UnauditedRow)>, ReadError> {
     let (from, to) = UnauditedErasures::whole();
-    let mut rows = Vec::new();
-    view.scan_bytes::<UnauditedErasures>(&from, &to, &mut |id, row| {
-        rows.push((id, row));
-        if rows.len() < AUDIT_BATCH_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    Ok(rows)
+    view.page::<UnauditedErasures>(&from, &to, AUDIT_BATCH_MAX)
 }
 
 fn entry(id: ErasureId, row: &UnauditedRow, node: NodeId) -> AuditRow {

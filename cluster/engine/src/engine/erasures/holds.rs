@@ -6,13 +6,13 @@
 //! A node that was down may never apply an erasure, so it compares its own holds with the records of erasures.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use abide_macros::boxed;
 use abide_model::erasure::{ErasureId, KeySelection, UnauditedRow};
 use abide_model::hold::{ErasedKeys, HoldScope};
 use abide_model::id::{Millis, PartitionId, PartitionKey};
+use abide_model::table::Table as _;
 use abide_model::view::{RawView, ReadError, View as _};
 use abide_model::{level, table};
 use futures_util::future::join;
@@ -128,7 +128,7 @@ impl Erasures {
     async fn key_records(&self) -> Result<Vec<KeyRecord>, EngineError> {
         let mut holds = self.holds.list();
         holds.extend(self.router.host().containment().crashes().records());
-        if self.router.cluster().wanted().cluster.features >= u32::from(level::HOLDS) {
+        if self.router.cluster().level().has(level::HOLDS) {
             let stored = self.reader.read_local(PartitionId::META, |view| view.get::<table::Holds>(&())).await?;
             let stored = stored.unwrap_or_default();
             holds.extend(stored.holds.into_iter().chain(stored.suspects));
@@ -141,10 +141,7 @@ impl Erasures {
 }
 
 fn erasures_from(view: &dyn RawView, from: ErasureId) -> Result<Vec<(ErasureId, UnauditedRow)>, ReadError> {
-    let mut page = Vec::new();
-    view.scan::<table::Erasures>(&from, &ErasureId(u128::MAX), &mut |id, row| {
-        page.push((id, row.facts.unwrap_or_default()));
-        if page.len() < PAGE_ROWS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    Ok(page)
+    let key = table::Erasures::encode_key;
+    let page = view.page::<table::Erasures>(&key(&from), &key(&ErasureId(u128::MAX)), PAGE_ROWS_MAX)?;
+    Ok(page.into_iter().map(|(id, row)| (id, row.facts.unwrap_or_default())).collect())
 }

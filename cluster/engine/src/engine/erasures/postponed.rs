@@ -3,7 +3,6 @@
 //! The erasure may reach their first partition last. A try in between would write its old argument to an erased key.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 use abide_model::erasure::{ErasureOrder, KeySelection};
 use abide_model::id::PartitionId;
@@ -64,16 +63,9 @@ fn read_page(view: &dyn RawView, from: &[u8], to: &[u8]) -> Result<PostponedPage
     if !view.has_rows::<Failures>()? {
         return Ok(page);
     }
-    let mut listed = Vec::new();
-    view.scan_bytes::<ResultKeys>(from, to, &mut |key, _| {
-        if listed.len() == PAGE_ROWS_MAX {
-            page.next = Some(ResultKeys::encode_key(&key));
-            return ControlFlow::Break(());
-        }
-        listed.push(key);
-        ControlFlow::Continue(())
-    })?;
-    for (_, id) in listed {
+    let listed = view.page::<ResultKeys>(from, to, PAGE_ROWS_MAX + 1)?;
+    page.next = listed.get(PAGE_ROWS_MAX).map(|(key, _)| ResultKeys::encode_key(key));
+    for ((_, id), _) in listed.into_iter().take(PAGE_ROWS_MAX) {
         if view.get_raw(&Failures::encode_key(&id))?.is_some() {
             page.ids.push(Bytes::copy_from_slice(&id.to_bytes()));
         }

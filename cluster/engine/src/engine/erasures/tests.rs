@@ -8,13 +8,7 @@ use crate::shutdown::Stop;
 const ADA: &str = "ada@example.org";
 
 fn all<T: Table>(view: &dyn RawView) -> Result<Vec<T::Value>, ReadError> {
-    let (from, to) = T::whole();
-    let mut rows = Vec::new();
-    view.scan_bytes::<T>(&from, &to, &mut |_, row| {
-        rows.push(row);
-        ControlFlow::Continue(())
-    })?;
-    Ok(rows)
+    Ok(view.all::<T>()?.into_iter().map(|(_, row)| row).collect())
 }
 
 #[tokio::test]

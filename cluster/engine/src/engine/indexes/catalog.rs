@@ -9,10 +9,10 @@ use abide_host::Refusal;
 use abide_macros::boxed;
 use abide_model::command::Body;
 use abide_model::effect::Answer;
-use abide_model::error;
 use abide_model::id::{Millis, NodeId, PartitionId};
 use abide_model::index::{IndexDefinition, IndexDefinitionRow, IndexId, IndexOrder, IndexOrigin, IndexPhase};
 use abide_model::table::IndexDefinitions;
+use abide_model::{error, level};
 use futures_util::future::try_join_all;
 
 use super::read::PEER_TIMEOUT;
@@ -184,10 +184,7 @@ impl Indexes {
     }
 
     pub(super) fn check_level(&self) -> Result<(), EngineError> {
-        if self.0.router.host().format().has_indexes() {
-            return Ok(());
-        }
-        Err(refused(503, error::BUILD_TOO_OLD, "some nodes run a build without indexes: upgrade them first"))
+        Ok(self.0.router.host().format().level().require(level::INDEXES, "without indexes")?)
     }
 
     /// Applies an order to one partition after the other, so the first one decides between two indexes of one name.
@@ -205,7 +202,7 @@ impl Indexes {
             match answer {
                 Ok(Answer::Refused(failure)) => {
                     count_rejection("definition");
-                    return Err(Refusal::Invalid(failure).into());
+                    return Err(failure.into());
                 }
                 Ok(_) => {}
                 Err(refusal) if done == 0 => return Err(refusal.into()),

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use abide_model::backoff::Backoff;
 use abide_model::id::PartitionId;
 use abide_model::index::{IndexDefinition, IndexDefinitionRow, IndexOrder, IndexPhase};
 use abide_model::table::{Direction, Sequences};
@@ -33,10 +34,9 @@ impl Indexes {
 
     /// The loop that declares the indexes logs lasting errors.
     async fn confirm_with_retries(&self, definition: &IndexDefinition) {
-        let mut pause = POLL_INTERVAL / 2;
+        let mut backoff = Backoff::new(POLL_INTERVAL / 2, RETRY_MAX);
         while self.confirm(definition).await.is_err() {
-            sleep(pause).await;
-            pause = (pause * 2).min(RETRY_MAX);
+            sleep(backoff.next_pause()).await;
         }
     }
 

@@ -3,7 +3,6 @@
 //! Replicas derive index rows from stored fields, without user code. A node therefore marks its answers until it has
 //! compared all objects of the type. Only another program can then add such an object, so a deploy restarts the search.
 
-use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -169,11 +168,7 @@ impl Indexes {
 }
 
 fn read_page(view: &dyn RawView, from: &RowKey, end: &RowKey, limit: usize) -> Result<MigrationPage, ReadError> {
-    let mut rows = Vec::new();
-    view.scan_bytes::<Objects>(from, end, &mut |object, row| {
-        rows.push((object, row));
-        if rows.len() > limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    })?;
+    let rows = view.page::<Objects>(from, end, limit.saturating_add(1))?;
     let mut page = MigrationPage::default();
     let mut bytes = 0;
     for (object, row) in rows {

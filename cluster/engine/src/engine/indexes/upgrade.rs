@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
+use abide_model::backoff::Backoff;
 use abide_model::index::{IndexDefinition, IndexOrder, IndexOrigin};
+use abide_model::level;
 use tokio::time::sleep;
 
 use super::declare::CHECK_INTERVAL;
@@ -17,11 +19,10 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 impl Indexes {
     /// Returns once no earlier version is left.
     pub(super) async fn upgrade_all(&self) {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = Backoff::new(PAUSE_MIN, CHECK_INTERVAL);
         loop {
-            sleep(pause).await;
-            pause = (pause * 2).min(CHECK_INTERVAL);
-            if !self.0.router.host().format().has_lenient_times() {
+            sleep(backoff.next_pause()).await;
+            if !self.0.router.host().format().level().has(level::LENIENT_TIMES) {
                 continue;
             }
             // Other reports cover a partition that does not respond.
@@ -56,6 +57,6 @@ impl Indexes {
 
     /// Returns the upgraded version if every node can maintain it.
     pub(super) fn upgraded(&self, definition: &IndexDefinition) -> Option<IndexDefinition> {
-        definition.upgraded().filter(|_| self.0.router.host().format().has_lenient_times())
+        definition.upgraded().filter(|_| self.0.router.host().format().level().has(level::LENIENT_TIMES))
     }
 }

@@ -4,11 +4,9 @@ use abide_host::Refusal;
 use abide_macros::boxed;
 use abide_model::command::{Body, Control, MetaAction, MetaOrder};
 use abide_model::effect::Answer;
-use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::PartitionId;
 use abide_model::level;
 use abide_model::permit::{Claimant, PermitAction, PermitMessage};
-use abide_model::protocol::Failure;
 use abide_model::scope_rule::{self, ScopeRuleOrder, ScopeRulesRow};
 use abide_model::table::ScopeRules;
 use abide_model::view::View as _;
@@ -34,13 +32,10 @@ impl ClusterLimits {
     /// Changes rules, and returns all of them.
     #[boxed]
     pub async fn change_rules(&self, order: ScopeRuleOrder) -> Result<ScopeRulesRow, EngineError> {
-        if self.router.cluster().wanted().cluster.features < u32::from(level::SCOPE_RULES) {
-            let text = "some nodes run a build without limit rules: upgrade them first";
-            return Err(Refusal::Invalid(Failure::coded(503, BUILD_TOO_OLD, text)).into());
-        }
+        self.router.cluster().level().require(level::SCOPE_RULES, "without limit rules")?;
         let body = Body::Meta(MetaOrder::new(MetaAction::ScopeRules(order)));
         if let Answer::Refused(failure) = self.router.order_in(PartitionId::META, body).await? {
-            return Err(Refusal::Invalid(failure).into());
+            return Err(failure.into());
         }
         let rules = self.rules().await.map_err(|_| Refusal::OutcomeUnknown)?;
         self.resize_limits(&rules).await.map_err(|_| Refusal::OutcomeUnknown)?;

@@ -10,6 +10,7 @@ use abide_api::{IndexStatus, IndexSummary, IndexUsage, ProblemKind, ProblemRow, 
 use abide_macros::boxed;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::index::{IndexDefinition, IndexId, IndexOrigin};
+use abide_model::level;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -106,7 +107,7 @@ impl Overview {
     }
 
     fn index_status(&self, index: &StoredIndex) -> IndexStatus {
-        if !self.router.host().format().has_indexes() {
+        if !self.router.host().format().level().has(level::INDEXES) {
             IndexStatus::Waiting
         } else if index.dropping > 0 {
             IndexStatus::Dropping

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use abide_api::{ProjectionStatus, ProjectionSummary, Time};
 use abide_model::id::{Millis, NodeId, PartitionId};
+use abide_model::level;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use metrics::{Counter, Gauge, counter, gauge};
@@ -337,7 +338,7 @@ impl ProjectionBoard {
     }
 
     async fn reports_of_others(&self) -> BTreeMap<NodeId, Vec<ProjectionReport>> {
-        if !self.router.host().format().has_feeds() {
+        if !self.router.host().format().level().has(level::FEEDS) {
             return BTreeMap::new();
         }
         let cluster = self.router.cluster();

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use abide_api::ProjectionStatus;
 use abide_host::Refusal;
+use abide_model::backoff::Backoff;
 use abide_model::feed::{FeedItem, FeedScan, FeedScanEnd, FeedSlice};
 use abide_model::hold::CodeSite;
 use abide_model::id::{ObjectId, PartitionId};
@@ -94,7 +95,7 @@ impl<'a> PartitionCopier<'a> {
     pub(super) async fn run(mut self) {
         let projection = self.projection;
         projection.set_status(self.partition, ProjectionStatus::Copying);
-        let mut pause = BATCH_INTERVAL;
+        let mut backoff = Backoff::new(BATCH_INTERVAL, RETRY_MAX);
         loop {
             let reset = projection.resets.notified();
             let applied = self.applied();
@@ -107,13 +108,13 @@ impl<'a> PartitionCopier<'a> {
                     () = self.await_change(applied) => {}
                 },
                 Err(error) => {
+                    let pause = backoff.next_pause();
                     self.report(&error, pause);
                     let _ = timeout(pause, reset).await;
-                    pause = (pause * 2).min(RETRY_MAX);
                     continue;
                 }
             }
-            pause = BATCH_INTERVAL;
+            backoff.reset();
         }
     }
 

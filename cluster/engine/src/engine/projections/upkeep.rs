@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use abide_model::backoff::Backoff;
 use abide_model::id::Millis;
 use tokio::time::{sleep, timeout};
 
@@ -40,10 +41,9 @@ impl Projections {
 
     /// Stores the sink's location in the feed, so that the status reports a later move or removal.
     pub(super) async fn mark_feed(&self, projection: &LocalProjection) {
-        let mut pause = BATCH_INTERVAL;
+        let mut backoff = Backoff::new(BATCH_INTERVAL, RECHECK_INTERVAL);
         while self.feeds.mark_projected(&projection.service, projection.sink.location()).await != Ok(true) {
-            sleep(pause).await;
-            pause = (pause * 2).min(RECHECK_INTERVAL);
+            sleep(backoff.next_pause()).await;
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use abide_host::Refusal;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::Table;
+use abide_model::view::KeyedRows;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
@@ -16,8 +17,6 @@ use crate::cluster::wire::{PeerRequest, PeerResponse, Row, Rows, RowsFound};
 const ROWS_MAX: u32 = 2_000;
 /// A response ends after the row that reaches this size.
 const ROW_BYTES_SOFT_MAX: usize = 4 << 20;
-
-type KeyedRows<T> = Vec<(<T as Table>::Key, <T as Table>::Value)>;
 
 /// A read that a leader on another node can serve.
 pub(in crate::engine) trait LeaderRead: Clone + Send + Sync + 'static {

@@ -4,7 +4,7 @@ use abide_host::argument::NewArgument;
 use abide_model::command::ScheduleDefinition;
 use abide_model::hold::CodeSite;
 use abide_model::table::ScheduleRow;
-use abide_model::transaction;
+use abide_model::{level, transaction};
 use abide_schedule::Spec;
 use bytes::Bytes;
 
@@ -15,14 +15,14 @@ impl Schedules {
     /// Records that this node's program declares a schedule.
     pub(super) fn note_declaration(&self, name: &str) {
         self.router.cluster().own_names().add(CodeName::Schedule(name));
-        if !self.router.host().format().has_code_marks() {
+        if !self.router.host().format().level().has(level::CODE_MARKS) {
             self.unmarked.lock().insert(name.to_owned());
         }
     }
 
     /// Marks the schedules that this node declared during an upgrade, once all nodes are upgraded.
     pub(in crate::engine) async fn mark_declared_schedules(&self) {
-        if !self.router.host().format().has_code_marks() {
+        if !self.router.host().format().level().has(level::CODE_MARKS) {
             return;
         }
         let names = self.unmarked.lock().clone();
@@ -62,7 +62,7 @@ impl Schedules {
         mut definition: ScheduleDefinition,
         stored: Option<&ScheduleRow>,
     ) -> ScheduleDefinition {
-        if !self.router.host().format().has_code_marks() {
+        if !self.router.host().format().level().has(level::CODE_MARKS) {
             return definition;
         }
         let ScheduleDefinition { name, service, handler, key, input, .. } = &definition;

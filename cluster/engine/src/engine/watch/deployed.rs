@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use abide_host::{Refusal, watched};
 use abide_model::command::{Access, Form, Invoke};
-use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::PartitionId;
-use abide_model::protocol::Failure;
+use abide_model::level;
 use abide_remote::WATCH_METADATA;
 use abide_sdk::Registry;
 use abide_sdk::service::{Executable, HandlerDescriptor, Payload, ServiceDescriptor};
@@ -101,10 +100,7 @@ impl Watches {
                           turn and has the metadata `abide.watch` set to `true`";
             return Err(EngineError::invalid(reason));
         }
-        if !self.router.host().format().has_deployed_watches() {
-            let text = "some nodes run a build without watches of deployments: upgrade them first";
-            return Err(Refusal::Invalid(Failure::coded(503, BUILD_TOO_OLD, text)).into());
-        }
+        self.router.host().format().level().require(level::DEPLOYED_WATCHES, "without watches of deployments")?;
         watched::mark(&mut invoke, &*code);
         let registry = self.registry.clone();
         self.open(partition, invoke, Some(Box::new(DeployedWatch { registry, code, retry: None })))

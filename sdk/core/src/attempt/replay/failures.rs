@@ -65,8 +65,7 @@ impl StepFailures {
 impl Replay {
     /// Continues the counts in `previous`, the failure of the last attempt.
     pub(in crate::attempt) fn restore_failures(&mut self, previous: &Failure) {
-        let found = previous.metadata.iter().find(|fact| fact.key == STEP_FAILURES_METADATA);
-        if let Some(counts) = found.and_then(|fact| serde_json::from_str(&fact.value).ok()) {
+        if let Some(counts) = previous.fact(STEP_FAILURES_METADATA).and_then(|json| serde_json::from_str(json).ok()) {
             self.failures.restore(counts);
         }
     }

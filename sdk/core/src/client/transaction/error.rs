@@ -5,7 +5,7 @@ use abide_model::transaction::position_in;
 
 use crate::client::TransportError;
 use crate::client::request::UNENCODABLE;
-use crate::error::{AnyError, CallError, ERROR_METADATA, HandlerError, IntoTerminal, OrTerminal, Terminal, metadata};
+use crate::error::{AnyError, CallError, ERROR_METADATA, HandlerError, IntoTerminal, OrTerminal, Terminal};
 
 /// The error of a transaction. `?` converts it into a [`Terminal`].
 ///
@@ -58,7 +58,7 @@ impl TransactionError {
         Self {
             error: Box::new(CallError::from_failure(failure)),
             part: failure.part(),
-            domain_json: metadata(failure, ERROR_METADATA).map(str::to_owned),
+            domain_json: failure.fact(ERROR_METADATA).map(str::to_owned),
         }
     }
 
