@@ -13,6 +13,7 @@ use super::{Secret, units};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Jwt {
     /// The claim `iss` of accepted JWTs, for example `https://login.example/realms/main`. Empty turns JWTs off.
     pub issuer: String,

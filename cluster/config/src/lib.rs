@@ -105,6 +105,7 @@ pub struct Config {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Ingress {
     /// Listen address for client requests, HTTP/1.1 and HTTP/2.
     pub addr: SocketAddr,
@@ -150,6 +151,7 @@ impl Ingress {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Admin {
     /// Listen address for the admin API, the web UI and metrics.
     pub addr: SocketAddr,

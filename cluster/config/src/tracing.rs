@@ -8,6 +8,7 @@ use super::sections::Check;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Tracing {
     /// The URL of a collector that accepts OTLP over HTTP, such as `http://localhost:4318`. Needs the feature `otlp`.
     /// If this and `OTEL_EXPORTER_OTLP_ENDPOINT` are empty, the node records no traces.

@@ -158,7 +158,10 @@ mod tests {
 
     fn ingress(addr: &str, hosts: &[&str], origins: &[&str]) -> OriginPolicy {
         let [hosts, origins] = [hosts, origins].map(|list| list.iter().map(|text| (*text).to_owned()).collect());
-        OriginPolicy::ingress(&config::Ingress { hosts, origins, ..config::Ingress::default() }, addr.parse().unwrap())
+        let mut section = config::Ingress::default();
+        section.hosts = hosts;
+        section.origins = origins;
+        OriginPolicy::ingress(&section, addr.parse().unwrap())
     }
 
     fn check(policy: &OriginPolicy, method: &Method, headers: &[(&str, &str)]) -> Result<Option<String>, OriginError> {
@@ -229,7 +232,9 @@ mod tests {
 
     #[test]
     fn plain_page_of_the_same_host_is_foreign_under_tls() {
-        let policy = OriginPolicy::admin(&config::Admin { tls_cert: "node.pem".into(), ..config::Admin::default() });
+        let mut section = config::Admin::default();
+        section.tls_cert = "node.pem".into();
+        let policy = OriginPolicy::admin(&section);
         let accepts = |origin| check(&policy, &Method::POST, &[("host", "localhost"), ("origin", origin)]).is_ok();
         assert!(accepts("https://localhost") && !accepts("http://localhost"));
     }

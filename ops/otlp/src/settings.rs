@@ -232,7 +232,9 @@ mod tests {
     }
 
     fn url_of(endpoint: &str, variables: &[(&str, &str)]) -> Result<String, String> {
-        let settings = resolve(&Tracing { endpoint: endpoint.into(), ..Tracing::default() }, variables)?;
+        let mut section = Tracing::default();
+        section.endpoint = endpoint.into();
+        let settings = resolve(&section, variables)?;
         Ok(settings.map_or_else(|| "off".to_owned(), |settings| settings.url.to_string()))
     }
 
@@ -308,7 +310,9 @@ mod tests {
             (1.0, "xray", 1.0, true),
         ] {
             let variables = [BASE, ("OTEL_TRACES_SAMPLER", name), ("OTEL_TRACES_SAMPLER_ARG", "0.25")];
-            let settings = resolve(&Tracing { sample_ratio, ..Tracing::default() }, &variables).unwrap().unwrap();
+            let mut section = Tracing::default();
+            section.sample_ratio = sample_ratio;
+            let settings = resolve(&section, &variables).unwrap().unwrap();
             assert_eq!(settings.sampler, Sampler { ratio, parent_based });
         }
     }

@@ -37,14 +37,19 @@ fn sign(id: u8, changes: &Value) -> String {
 }
 
 fn settings() -> config::Jwt {
-    config::Jwt { issuer: "test".into(), audience: "abide".into(), ..config::Jwt::default() }
+    let mut section = config::Jwt::default();
+    section.issuer = "test".into();
+    section.audience = "abide".into();
+    section
 }
 
 /// Returns a verifier whose key file is already deleted, so it keeps the keys of its start.
 fn with_keys(keys: impl AsRef<[u8]>, settings: config::Jwt) -> Result<JwtVerifier, JwtSetupError> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, keys).unwrap();
-    JwtVerifier::new(&config::Jwt { keys: file.path().display().to_string(), ..settings }).map(Option::unwrap)
+    let mut section = settings;
+    section.keys = file.path().display().to_string();
+    JwtVerifier::new(&section).map(Option::unwrap)
 }
 
 async fn skip(time: Duration) {
@@ -118,7 +123,11 @@ async fn header_with_a_known_type_or_the_curve_as_algorithm_is_accepted() {
 
 #[tokio::test]
 async fn key_set_in_the_setting_verifies_unless_it_is_private() {
-    let inline = |keys: String| JwtVerifier::new(&config::Jwt { keys, ..settings() });
+    let inline = |keys: String| {
+        let mut section = settings();
+        section.keys = keys;
+        JwtVerifier::new(&section)
+    };
     inline(jwks(1)).unwrap().unwrap().verify(&sign(1, &json!({}))).await.unwrap();
     let error = inline(jwks(1).replace(r#""kid""#, r#""d":"c2VjcmV0","kid""#)).err().unwrap().to_string();
     assert!(error.contains("private key") && !error.contains("c2VjcmV0"), "{error}");
@@ -195,8 +204,10 @@ fn roles_that_do_not_include_each_other_add_up() {
 
 #[tokio::test]
 async fn jwt_of_another_client_needs_the_audience_of_the_api_or_an_entry() {
-    let any = config::Jwt { client_id: "ui".into(), ..settings() };
-    let listed = config::Jwt { authorized_parties: vec!["shop".into()], ..any.clone() };
+    let mut any = settings();
+    any.client_id = "ui".into();
+    let mut listed = any.clone();
+    listed.authorized_parties = vec!["shop".into()];
     let verifiers = [any, listed].map(|settings| with_keys(jwks(1), settings).unwrap());
     for (claims, accepted) in [
         (json!({"aud": "ui"}), [true, true]),
@@ -305,12 +316,10 @@ fn key_file_without_a_public_key_is_refused() {
 
 #[test]
 fn claims_map_to_the_highest_role_and_to_limits() {
-    let mapped = config::Jwt {
-        role_claim: "realm.groups".into(),
-        roles: vec!["staff=view".into(), "cn=on call = Operate".into()],
-        handler_claims: vec!["scope".into(), "https://app.example/teams".into()],
-        ..settings()
-    };
+    let mut mapped = settings();
+    mapped.role_claim = "realm.groups".into();
+    mapped.roles = vec!["staff=view".into(), "cn=on call = Operate".into()];
+    mapped.handler_claims = vec!["scope".into(), "https://app.example/teams".into()];
     let claims = json!({
         "sub": "ada", "realm": {"groups": ["staff", "admin", "cn=on call"]},
         "scope": "billing audit", "https://app.example/teams": ["a b"], "abide_services": "Account",
@@ -342,7 +351,9 @@ async fn jwks_url_follows_rotation_and_outlasts_an_outage() {
         std::future::ready(served.0.clone())
     });
     tokio::spawn(async { axum::serve(listener, router).await });
-    let verifier = JwtVerifier::new(&config::Jwt { keys, ..settings() }).unwrap().unwrap();
+    let mut section = settings();
+    section.keys = keys;
+    let verifier = JwtVerifier::new(&section).unwrap().unwrap();
     let [old, new] = [1, 2].map(|id| sign(id, &json!({})));
     assert!(matches!(verifier.verify(&old).await, Err(JwtError::Unavailable(_))));
 

@@ -47,7 +47,8 @@ mod tests {
     #[test]
     fn endpoint_without_the_feature_names_it() {
         assert!(matches!(Exporter::configure(&Tracing::default()), Ok(None)));
-        let config = Tracing { endpoint: "http://localhost:4318".into(), ..Tracing::default() };
+        let mut config = Tracing::default();
+        config.endpoint = "http://localhost:4318".into();
         assert!(Exporter::configure(&config).is_err_and(|error| error.contains("feature `otlp`")));
     }
 }

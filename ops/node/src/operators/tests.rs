@@ -72,7 +72,8 @@ async fn stalled_and_oversized_bodies_are_refused() {
 async fn non_loopback_address_needs_allow_remote() {
     let open = |allow_remote: bool| async move {
         let listener = Listener::bind(([0, 0, 0, 0], 0).into(), "admin").unwrap();
-        let settings = config::Admin { allow_remote, ..config::Admin::default() };
+        let mut settings = config::Admin::default();
+        settings.allow_remote = allow_remote;
         let stop = Stop::default();
         stop.request();
         serve(listener, api(), &settings, ConnectionLimit { open: 1, refusals: 1 }, stop, Duration::ZERO).await

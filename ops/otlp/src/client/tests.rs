@@ -73,7 +73,8 @@ impl EchoCollector {
             let path: PathBuf = self.folder.path().join(files.iter().find(|file| file.0 == name)?.1);
             Some(path.display().to_string())
         };
-        let config = Tracing { endpoint: format!("https://{}", self.address), ..Tracing::default() };
+        let mut config = Tracing::default();
+        config.endpoint = format!("https://{}", self.address);
         CollectorClient::new(&ExportSettings::resolve(&config, &lookup).unwrap().unwrap()).unwrap()
     }
 

@@ -441,7 +441,8 @@ async fn pages_of_other_origins_reach_no_handler() {
 async fn pages_of_named_origins_are_served_without_credentials() {
     let named = |origins: &[&str]| {
         let origins = origins.iter().map(|origin| (*origin).to_owned()).collect();
-        let config = config::Ingress { origins, ..config::Ingress::default() };
+        let mut config = config::Ingress::default();
+        config.origins = origins;
         TestIngress::open(IngressSettings::new(&config, config.addr, limit(100)))
     };
     for (origins, allowed) in [(&["https://a.example"][..], "https://a.example"), (&["*"], "*")] {

@@ -53,7 +53,8 @@ async fn long_poll_with_a_known_etag_gets_304() {
 #[tokio::test]
 async fn allowed_origin_may_send_and_read_everything_of_the_live_routes() {
     const ORIGIN: &str = "https://app.example";
-    let config = config::Ingress { origins: vec![ORIGIN.to_owned()], ..config::Ingress::default() };
+    let mut config = config::Ingress::default();
+    config.origins = vec![ORIGIN.to_owned()];
     let site = Site::start(IngressSettings::new(&config, config.addr, limit(100)), &config::Config::default()).await;
     let requested = [("origin", ORIGIN), ("access-control-request-headers", "authorization,content-type")];
     for path in ["/restate/live", "/restate/live/token"] {
