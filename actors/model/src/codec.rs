@@ -12,7 +12,7 @@
 //! | 11 | `bd092dc` | tokens, the audit log, callers, quotas of tokens and services, traces, receipts of orders, times of first failures |
 //! | 12 | `be8915ac` | collections, the output of running steps, limits for the whole cluster |
 //! | 13 | `80b251e5` | changes of code, erasure, `authorize`, indexes, feeds, transactions, packed journals, turns of deployments |
-//! | 14 | this version | holds |
+//! | 14 | `ce7490c0` | holds |
 //!
 //! No release wrote levels 2 to 7.
 
