@@ -1,7 +1,6 @@
 //! The first example of the README.
 
 use abide::prelude::*;
-use abide::testing::World;
 
 #[object]
 struct Account {
@@ -32,7 +31,7 @@ impl Account {
 }
 
 #[abide::test(bind(Account), crash_at_every_commit)]
-async fn pays_out_once(world: World) {
+async fn pays_out_once(world: abide::testing::World) {
     let account = world.client().object::<Account>("alice");
     account.deposit(100).await.unwrap();
     let receipt = account.pay_out("bob".to_owned()).await.unwrap(); // the sleep takes no real time
