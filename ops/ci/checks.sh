@@ -56,6 +56,11 @@ require() {
     [ "${#failed_logs[@]}" -eq "$earlier" ] || exit 1
 }
 
+# Runs tests with a filter, and fails if a rename has left that filter without a match.
+with_some_tests() {
+    "$@" | awk '{ print } /^test result: ok\. [1-9]/ { found = 1 } END { exit !found }'
+}
+
 report_failures() {
     if [ "${#failed_logs[@]}" -gt 0 ]; then
         step failures

@@ -46,6 +46,8 @@ expect_end 'check silent false; check script fail_with {1..9}' \
     'FAILED silent: ' 'FAILED script: 4' '    '{5..9} 'FAILED checks: silent, script' 'exit 1'
 expect_end 'check many rust_tests t{1..20}' \
     'FAILED t'{1..17}" $panic" 'FAILED 3 more: t18, t19, t20' 'FAILED checks: many' 'exit 1'
+expect_end 'check some with_some_tests echo "test result: ok. 10 passed"' 'exit 0'
+expect_end 'check none with_some_tests echo "test result: ok. 0 passed"' 'FAILED checks: none' 'exit 1'
 # The process that this check leaves behind lives as long as the script.
 expect_end 'leak() { tail --follow --pid=$$ /dev/null & }; check leak leak; echo ended' ended 'exit 0'
 
