@@ -55,7 +55,7 @@ pub const ANY: &str = "*";
 /// Pass them to `ServerBuilder::config`. Some sections are fields, and the others have methods.
 ///
 /// ```no_run,standalone_crate
-/// # mod abide { pub use abide_config::{self as config, Config}; }
+/// # mod abide { pub use abide_config::Config; pub mod config { pub use abide_config::*; } }
 /// let mut config = abide::Config::from_env()?;
 /// config.data = "/var/lib/shop".into();
 /// config.ingress.body_bytes_max = abide::config::ByteSize::mib(1);
