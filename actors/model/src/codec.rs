@@ -13,6 +13,7 @@
 //! | 12 | `be8915ac` | collections, the output of running steps, limits for the whole cluster |
 //! | 13 | `80b251e5` | changes of code, erasure, `authorize`, indexes, feeds, transactions, packed journals, turns of deployments |
 //! | 14 | `ce7490c0` | holds |
+//! | 15 | – | the order of sent transactions, cancellation of waiting timers |
 //!
 //! No release wrote levels 2 to 7.
 
@@ -28,8 +29,9 @@ pub const LEVEL_11: u8 = 11;
 pub const LEVEL_12: u8 = 12;
 pub const LEVEL_13: u8 = 13;
 pub const LEVEL_14: u8 = 14;
+pub const LEVEL_15: u8 = 15;
 /// The newest version that this build can apply.
-const KNOWN: u8 = LEVEL_14;
+const KNOWN: u8 = LEVEL_15;
 
 #[cfg(feature = "next")]
 static IS_NEXT: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
