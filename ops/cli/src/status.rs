@@ -146,23 +146,11 @@ fn problems(now: &Now, style: &Style) -> String {
         more => format!("\n{rows}… and {more} more\n"),
     };
     let serious = now.problems.iter().take(TROUBLES_MAX).filter(|row| row.severity < Severity::Note);
-    let pages: BTreeSet<_> = serious.map(manual_page).collect();
+    let pages: BTreeSet<_> = serious.map(|row| row.kind.manual_page()).collect();
     for page in pages {
         out.push_str(&format!("{}\n", style.paint(Tone::Faint, &format!("Manual: {page}"))));
     }
     out
-}
-
-/// Nodes report the problems of backups under the kind of the cluster, so only the cause distinguishes them.
-fn manual_page(row: &ProblemRow) -> &'static str {
-    let mentions = |word| row.kind == ProblemKind::Cluster && row.cause.contains(word);
-    if mentions("continuous backup") || mentions("snapshot.window") {
-        "ops/manual/src/operate/continuous-backup.md#monitor-it"
-    } else if mentions("backup") || mentions("snapshot") {
-        "ops/manual/src/operate/backups.md#monitor-backups"
-    } else {
-        row.kind.manual_page()
-    }
 }
 
 /// Renders the name and the cause, and below them the extent and the action.
@@ -321,18 +309,6 @@ mod tests {
         assert!(text.starts_with("x is ready, but has problems\n"), "{text}");
         assert!(text.contains("! Mail: no\\u{1b}[2J\n  3 dead letters; redrive\n… and 2 more\n"), "{text}");
         assert!(text.ends_with("\nManual: ops/manual/src/guides/errors.md#redrive-a-dead-letter\n"), "{text}");
-    }
-
-    #[test]
-    fn cluster_problem_about_backups_links_their_page() {
-        for (cause, page) in [
-            ("the continuous backup lacks the last 2m", "/continuous-backup.md"),
-            ("n1 cannot save snapshots", "/backups.md"),
-            ("no leader", "/clusters.md"),
-        ] {
-            let row = ProblemRow { kind: ProblemKind::Cluster, cause: cause.into(), ..ProblemRow::default() };
-            assert!(manual_page(&row).contains(page), "{cause}");
-        }
     }
 
     #[test]
