@@ -167,7 +167,8 @@ impl Assignment {
         if let Some(lower) = word.map(|word| Value::from(word.to_lowercase())).filter(|lower| check(lower).is_ok()) {
             return Ok(lower);
         }
-        if reason.contains("for example") {
+        // The parsers of durations and sizes give their own examples.
+        if value.is_str() && value::has_unit(default) {
             return Err(format!("= {value}: {reason}"));
         }
         Err(format!("= {value}: {reason}; write for example {}", value::example(default)))

@@ -3,8 +3,10 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use abide_api::input::unquote;
+use abide_api::input::{duration, unquote};
 use toml::Value;
+
+use crate::units::ByteSize;
 
 /// Settings that name a file or folder.
 pub(super) const PATHS: &[&str] = &[
@@ -54,6 +56,11 @@ pub(super) fn convert(value: Value, default: &Value) -> Value {
 
 fn address(value: &Value) -> Option<SocketAddr> {
     value.as_str()?.parse().ok()
+}
+
+/// Returns whether a setting with this default is a duration or a size.
+pub(super) fn has_unit(default: &Value) -> bool {
+    default.as_str().is_some_and(|text| duration(text).is_ok() || text.parse::<ByteSize>().is_ok())
 }
 
 /// Returns valid values to show in the error for a setting with this default.

@@ -51,6 +51,16 @@ fn file_with_unclear_values_names_the_cause() {
 }
 
 #[test]
+fn invalid_value_of_any_type_gets_one_example() {
+    for key in ["retention.completed", "ingress.body_bytes_max", "limits.flows", "admin.allow_remote", "peer.tls"] {
+        for value in ["'for example'", "1.5"] {
+            let error = from_file(format!("{key} = {value}")).unwrap_err();
+            assert_eq!(error.matches("; write for example").count(), 1, "{error}");
+        }
+    }
+}
+
+#[test]
 fn secret_with_a_syntax_error_is_not_printed() {
     for rest in
         ["= w777/K+b", "= \"w777", ": w777", "= “w777”", "=\nw777", "= 777777777777777777777777", "= [\"w777\"]"]
