@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A static program loads name plug-ins only on a host with its own glibc, and otherwise keeps the host's other sources.
+# A static program on a host with another glibc drops the name plug-ins that crash or hang, and keeps all other sources.
 # A small program stands in for abide, and a changed banner for another glibc. `other-glibc.sh` uses the real ones.
 # shellcheck source=tests/package/common.sh
 source "$(dirname "$0")/common.sh"
@@ -11,7 +11,9 @@ fn main() {
     if let Some(settings) = std::env::args().nth(1) {
         std::fs::write("/etc/nsswitch.conf", settings + "\n").unwrap();
     }
-    let _ = std::env::home_dir();
+    if let Some(home) = std::env::home_dir() {
+        print!("{} ", home.display());
+    }
     let found = ["listed.test:80", "unlisted.test:80"].map(|name| match name.to_socket_addrs() {
         Ok(mut addresses) => addresses.next().unwrap().ip().to_string(),
         Err(_) => "none".to_owned(),
@@ -20,8 +22,24 @@ fn main() {
 }
 END
 cat >plugin.c <<'END'
+#include <netdb.h>
+#include <nss.h>
+#include <pwd.h>
+#include <signal.h>
 #include <unistd.h>
-__attribute__((constructor)) static void report(void) { _exit(write(1, "loaded", 6) < 0); }
+int _nss_plugin_gethostbyname2_r(void) { return raise(SIGFPE); }
+int _nss_plugin_getpwuid_r(void) { return raise(SIGFPE); }
+int _nss_resolve_gethostbyname2_r(void) { return raise(SIGSEGV); }
+int _nss_hung_gethostbyname2_r(void) { return pause(); }
+int _nss_sound_gethostbyname2_r(char *name, int family, struct hostent *host) {
+    static char address[] = {127, 0, 0, 4}, *addresses[] = {address, NULL};
+    *host = (struct hostent){name, addresses + 1, AF_INET, sizeof address, addresses};
+    return family == AF_INET ? NSS_STATUS_SUCCESS : NSS_STATUS_NOTFOUND;
+}
+int _nss_sound_getpwuid_r(uid_t id, struct passwd *user) {
+    *user = (struct passwd){.pw_uid = id, .pw_dir = "/sound"};
+    return NSS_STATUS_SUCCESS;
+}
 END
 cat >dns.py <<'END'
 import socket, struct
@@ -36,7 +54,7 @@ while True:
     server.sendto(header + query[12:] + (record if is_ipv4 else b""), client)
 END
 python3 dns.py >dns.log 2>&1 &
-from_file=127.0.0.2 from_dns=127.0.0.3
+from_file=127.0.0.2 from_dns=127.0.0.3 from_plug_in=127.0.0.4
 
 mkdir -p root/{etc,lib}
 ln -s lib root/lib64
@@ -44,14 +62,16 @@ rustc=(rustc --edition 2024 -C target-feature=+crt-static)
 "${rustc[@]}" --crate-type rlib "$repository/actors/fatal/src/name_service.rs"
 "${rustc[@]}" --extern name_service=libname_service.rlib program.rs -o root/program
 cc -shared -fPIC plugin.c -o root/lib/libnss_plugin.so.2
-ln root/lib/libnss_{plugin,resolve}.so.2
+for name in resolve hung sound; do
+    ln root/lib/libnss_{plugin,"$name"}.so.2
+done
 ldd root/lib/libnss_plugin.so.2 | grep -o '/[^ ]*' | xargs cp -t root/lib
 echo "$from_file listed.test" >root/etc/hosts
 echo 'nameserver 127.0.0.1' >root/etc/resolv.conf
 eventually test -e dns-ready
 
 # Without HOME, the program looks up its user.
-look_up() { env --unset HOME chroot root /program "$@"; }
+look_up() { env --unset HOME chroot root /program "$@" || echo crashed; }
 
 # Expects the output $2 with the settings $1. The program changes them to $3 after its start.
 expect_lookups() {
@@ -59,8 +79,8 @@ expect_lookups() {
     expect "$1" "$(look_up "${@:3}")" "$2"
 }
 
-expect_lookups 'hosts: files plugin' loaded
-expect_lookups 'passwd: plugin' loaded
+expect_lookups 'hosts: files plugin' crashed
+expect_lookups 'passwd: plugin' crashed
 
 LC_ALL=C sed -i 's/release version 2/release version 9/' root/lib/libc.so.6
 expect_lookups 'hosts: files plugin [NOTFOUND=return] dns' "$from_file $from_dns"
@@ -72,8 +92,12 @@ expect_lookups 'hosts: files [NOTFOUND=return] dns' "$from_file none"
 expect_lookups $'hosts: dns\nhosts: files plugin\n# hosts: dns' "$from_file none"
 expect_lookups $'passwd: plugin\nhosts: files' "$from_file none"
 expect_lookups 'hosts: files' "$from_file none" 'hosts: plugin'
+expect_lookups 'hosts: files sound' "$from_file $from_plug_in"
+expect_lookups 'hosts: plugin files hung sound' "$from_file $from_plug_in"
+expect_lookups 'hosts: files [NOTFOUND=return] sound' "$from_file none"
+expect_lookups $'passwd: plugin sound\npasswd_compat: files' "/sound $from_file $from_dns"
 
 # The image has neither libraries nor settings.
 rm root/lib/* root/etc/nsswitch.conf
 expect "without glibc" "$(look_up)" "$from_file $from_dns"
-echo "static lookups: plug-ins load only with the same glibc"
+echo "static lookups: another glibc keeps only the plug-ins that work"
