@@ -4,7 +4,7 @@ use abide_api::{LimitReport, LimitUsages, PermitsReleased};
 use abide_engine::engine::Engine;
 use abide_model::error::BUILD_TOO_OLD;
 use axum::Router;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{delete, get};
@@ -19,8 +19,7 @@ pub(super) fn routes() -> Router<Engine> {
         .route("/limits/{name}/holders/{id}", delete(release))
 }
 
-async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
+async fn list(State(engine): State<Engine>, parameters: Parameters) -> Result<Response, AdminError> {
     let name = parameters.get("name");
     let after = parameters.get("after");
     let page = engine.limits().list(name.as_deref(), parameters.limit()?, after.as_deref()).await?;
@@ -30,9 +29,8 @@ async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result
 pub(super) async fn describe(
     State(engine): State<Engine>,
     Path(name): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
     let tenant = parameters.get("tenant").unwrap_or_default();
     let limits = engine.limits().details(&name, &tenant, parameters.limit()?).await?;
     if limits.is_empty() {
@@ -45,10 +43,9 @@ pub(super) async fn describe(
 async fn release(
     State(engine): State<Engine>,
     Path((name, id)): Path<(String, String)>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
     let id = request::stored_id(&engine, &id).await?;
-    let parameters = Parameters(query);
     let tenant = parameters.get("tenant").unwrap_or_default();
     if !engine.limits().can_release_permits() {
         let message = "some nodes run a build that cannot release permits: upgrade them first";

@@ -6,7 +6,7 @@ use abide_model::error;
 use abide_model::hold::CodeSite;
 use abide_model::id::PartitionId;
 use axum::Router;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
@@ -34,12 +34,11 @@ async fn index(State(engine): State<Engine>) -> Result<Response, AdminError> {
 async fn page(
     State(engine): State<Engine>,
     Path(partition): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
     let number = partition.parse().ok().filter(|number| *number < engine.partitions());
     let number = number.ok_or_else(|| AdminError::not_found(format!("there is no partition `{partition}`")))?;
-    let from =
-        Parameters(query).parse("from", |text| URL_SAFE_NO_PAD.decode(text).map_err(|error| error.to_string()))?;
+    let from = parameters.parse("from", |text| URL_SAFE_NO_PAD.decode(text).map_err(|error| error.to_string()))?;
     let page = export_page(&engine, PartitionId(number), from.unwrap_or_default().into()).await;
     let page =
         page.map_err(|cause| AdminError::new(StatusCode::SERVICE_UNAVAILABLE, error::NO_LEADER, cause.to_string()))?;

@@ -3,7 +3,7 @@
 use abide_api::{FEED_START, input};
 use abide_engine::engine::Engine;
 use axum::Router;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
@@ -27,9 +27,8 @@ async fn list(State(engine): State<Engine>) -> Result<Response, AdminError> {
 async fn read(
     State(engine): State<Engine>,
     Path(service): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
     let after = parameters.get("after").unwrap_or(FEED_START.into());
     let wait = parameters.parse("wait", input::duration)?.unwrap_or_default();
     let page = engine.feeds().read(&service, &after, parameters.limit()?, wait).await.map_err(refusal)?;

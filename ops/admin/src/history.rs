@@ -5,7 +5,7 @@ use std::time::Duration;
 use abide_api::input;
 use abide_engine::engine::Engine;
 use axum::Router;
-use axum::extract::{RawQuery, State};
+use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
 
@@ -18,8 +18,7 @@ pub(super) fn routes() -> Router<Engine> {
     Router::new().route("/history", get(history))
 }
 
-async fn history(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
+async fn history(State(engine): State<Engine>, parameters: Parameters) -> Result<Response, AdminError> {
     let range = parameters.parse("range", input::duration)?.unwrap_or(RANGE_DEFAULT);
     let until = parameters.parse("until", input::time_or_utc)?;
     let service = parameters.get("service");

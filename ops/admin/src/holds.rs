@@ -7,7 +7,7 @@ use abide_engine::engine::{self, Engine};
 use abide_model::hold::{HoldCause, HoldScope};
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{RawQuery, State};
+use axum::extract::State;
 use axum::response::Response;
 use axum::routing::{get, post};
 
@@ -34,9 +34,9 @@ async fn pause(State(engine): State<Engine>, body: Bytes) -> Result<Response, Ad
     Ok(answer::json(&Hold::from(&hold)))
 }
 
-async fn resume(State(engine): State<Engine>, RawQuery(query): RawQuery, body: Bytes) -> Result<Response, AdminError> {
+async fn resume(State(engine): State<Engine>, parameters: Parameters, body: Bytes) -> Result<Response, AdminError> {
     let scope = scope(request::json(&body)?)?;
-    if Parameters(query).parse("force", str::parse::<bool>)? != Some(true) {
+    if parameters.parse("force", str::parse::<bool>)? != Some(true) {
         refuse_import_pause(&engine, |paused| scope.includes(paused))?;
     }
     let ended = engine.holds().resume(scope.clone()).await?.iter().map(Hold::from).collect();

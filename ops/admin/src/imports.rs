@@ -4,7 +4,7 @@ use abide_engine::engine::Engine;
 use abide_model::import::ImportOrder;
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{RawQuery, State};
+use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
@@ -17,8 +17,7 @@ pub(super) fn routes() -> Router<Engine> {
     Router::new().route("/imports", get(list).post(apply))
 }
 
-async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
+async fn list(State(engine): State<Engine>, parameters: Parameters) -> Result<Response, AdminError> {
     let page = engine.imports().list(parameters.get("after").as_deref()).await?;
     Ok(([(header::CONTENT_TYPE, "application/x-protobuf")], page.encode_to_vec()).into_response())
 }

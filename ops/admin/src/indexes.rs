@@ -7,7 +7,7 @@ use abide_host::Refusal;
 use abide_model::index::{IndexAnswer, IndexDefinition, IndexOrigin, IndexQuery};
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
@@ -29,9 +29,9 @@ pub(super) fn routes() -> Router<Engine> {
         .route("/indexes/{service}/{index}/count", get(count))
 }
 
-async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
+async fn list(State(engine): State<Engine>, parameters: Parameters) -> Result<Response, AdminError> {
     let mut indexes = engine.overview().indexes().await?;
-    if let Some(service) = Parameters(query).get("service") {
+    if let Some(service) = parameters.get("service") {
         indexes.retain(|index| index.service == engine.registry().stored_name(&service));
     }
     Ok(answer::json(&IndexList { indexes }))
@@ -68,19 +68,19 @@ async fn remove(State(engine): State<Engine>, Path(named): Path<IndexAddress>) -
 async fn find(
     State(engine): State<Engine>,
     Path(named): Path<IndexAddress>,
-    RawQuery(parameters): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
-    run(&engine, IndexQuery::new(named.service, named.index), &parameters.unwrap_or_default()).await
+    run(&engine, IndexQuery::new(named.service, named.index), &parameters.0.unwrap_or_default()).await
 }
 
 async fn count(
     State(engine): State<Engine>,
     Path(named): Path<IndexAddress>,
-    RawQuery(parameters): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
     let mut query = IndexQuery::new(named.service, named.index);
     query.is_count = true;
-    run(&engine, query, &parameters.unwrap_or_default()).await
+    run(&engine, query, &parameters.0.unwrap_or_default()).await
 }
 
 async fn run(engine: &Engine, query: IndexQuery, parameters: &str) -> Result<Response, AdminError> {

@@ -4,7 +4,7 @@ use abide_api::{Invocation, Invocations, Journal, Sort, Time};
 use abide_engine::engine::Engine;
 use abide_inspect::{Cursor, SortCursor};
 use axum::Router;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::get;
 
@@ -19,8 +19,7 @@ pub(super) fn routes() -> Router<Engine> {
         .route("/invocations/{id}/recording", get(record))
 }
 
-async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
+async fn list(State(engine): State<Engine>, parameters: Parameters) -> Result<Response, AdminError> {
     let filter = parameters.get("filter").unwrap_or_default();
     let after = parameters.get("after");
     let filter = request::with_stored_names(&engine, &filter);
@@ -74,10 +73,9 @@ fn complete(engine: &Engine, invocation: &mut Invocation) {
 async fn journal(
     State(engine): State<Engine>,
     Path(id): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
     let id = request::stored_id(&engine, &id).await?;
-    let parameters = Parameters(query);
     let from = parameters.number("from")?;
     let last = parameters.number("last")?;
     let limit = parameters.limit()?;

@@ -6,14 +6,13 @@ use std::time::Duration;
 use abide_api::{AnswerBody, Identity, InvokeBody, Invoked, input, span};
 use abide_engine::engine::Engine;
 use abide_model::command::Access;
-use abide_model::effect::Answer;
 use abide_model::error::{NOT_PERMITTED, TOO_LARGE};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::limits;
 use abide_model::protocol::{Failure, SignalId, SignalResult, Value, Void};
 use axum::Router;
 use axum::body::Bytes as Body;
-use axum::extract::{Extension, Path, RawQuery, State};
+use axum::extract::{Extension, Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
@@ -22,6 +21,7 @@ use serde_json::value::RawValue;
 
 use super::answer::{self, AdminError};
 use super::idempotency::IdempotencyKey;
+use super::orders::effect_of;
 use super::request::{self, Parameters};
 use abide_engine::request::{InvokeRequest, permission};
 
@@ -67,11 +67,11 @@ async fn invoke(
     State(engine): State<Engine>,
     Path((service, handler)): Path<(String, String)>,
     operator: Operator,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
     IdempotencyKey(idempotency_key): IdempotencyKey,
     body: Body,
 ) -> Result<Response, AdminError> {
-    let wait = Parameters(query).parse("wait", input::duration)?;
+    let wait = parameters.parse("wait", input::duration)?;
     if wait > Some(WAIT_MAX) {
         return Err(AdminError::invalid(format!("`wait` must be at most {}", span(WAIT_MAX))));
     }
@@ -154,12 +154,7 @@ async fn signal(State(engine): State<Engine>, id: &str, signal: SignalId, body: 
         (None, Some(reason)) => SignalResult::Failure(Failure::new(500, reason)),
         (Some(_), Some(_)) => return Err(AdminError::invalid("pass either `value` or `failure`, not both")),
     };
-    match engine.answer(id, signal, result).await? {
-        Answer::Done | Answer::Appended | Answer::Created(_) | Answer::Node(_) => Ok(StatusCode::OK.into_response()),
-        Answer::NotFound => Err(AdminError::unknown_invocation(id)),
-        Answer::AlreadyCompleted => Err(AdminError::already_completed(id)),
-        Answer::Refused(failure) => Err(AdminError::refused(&failure)),
-    }
+    effect_of(id, engine.answer(id, signal, result).await?).map(|_| StatusCode::OK.into_response())
 }
 
 pub(super) fn bytes(json: Box<RawValue>) -> Bytes {

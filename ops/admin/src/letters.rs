@@ -1,12 +1,12 @@
 //! Dead letters: one-way invocations that failed. Restate's admin API has no such routes.
 
 use abide_api::{Letters, Redriven, RedrivenLetter, RefusedLetter, Renewed};
-use abide_engine::engine::{Engine, OrderKey};
+use abide_engine::engine::Engine;
 use abide_inspect::{Letter, LetterAddress};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId};
 use axum::Router;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -21,6 +21,9 @@ const CONCURRENT: usize = 64;
 /// The name under which the redrive of a service stores its idempotency key.
 const REDRIVE_ALL: &str = "redrive-all";
 
+/// The service, partition and number of a dead letter.
+type LetterPath = Path<(String, String, String)>;
+
 pub(super) fn routes() -> Router<Engine> {
     Router::new()
         .route("/deadletters", get(list))
@@ -29,8 +32,7 @@ pub(super) fn routes() -> Router<Engine> {
         .route("/deadletters/{service}/{partition}/{seq}/redrive", post(redrive))
 }
 
-async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
+async fn list(State(engine): State<Engine>, parameters: Parameters) -> Result<Response, AdminError> {
     let service = parameters.get("service");
     let after = parameters.get("after");
     let limit = parameters.limit()?;
@@ -41,31 +43,22 @@ async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result
     Ok(answer::json(&Letters { deadletters: page.items.iter().map(Letter::summary).collect(), next: page.next }))
 }
 
-async fn describe(
-    State(engine): State<Engine>,
-    Path(path): Path<(String, String, String)>,
-) -> Result<Response, AdminError> {
+async fn describe(State(engine): State<Engine>, path: LetterPath) -> Result<Response, AdminError> {
     let at = address(&engine, path)?;
     let letter = engine.inspection().letter(&at).await?.ok_or_else(|| unknown(&at))?;
     Ok(answer::json(&letter.details()))
 }
 
-async fn redrive(
-    State(engine): State<Engine>,
-    Path(path): Path<(String, String, String)>,
-    key: IdempotencyKey,
-) -> Result<Response, AdminError> {
+async fn redrive(State(engine): State<Engine>, path: LetterPath, key: IdempotencyKey) -> Result<Response, AdminError> {
     let at = address(&engine, path)?;
-    match redrive_one(&engine, &at, key.of("redrive", &format!("{}/{}", at.service, at.seq))).await? {
+    let key = key.of("redrive", &format!("{}/{}", at.service, at.seq));
+    match settled(&at, engine.redrive_once(&at, key).await?)? {
         Some(id) => Ok(answer::json(&Renewed { new_invocation_id: id.to_string() })),
         None => Ok(StatusCode::OK.into_response()),
     }
 }
 
-async fn drop(
-    State(engine): State<Engine>,
-    Path(path): Path<(String, String, String)>,
-) -> Result<Response, AdminError> {
+async fn drop(State(engine): State<Engine>, path: LetterPath) -> Result<Response, AdminError> {
     let at = address(&engine, path)?;
     settled(&at, engine.drop_letter(&at).await?)?;
     Ok(StatusCode::OK.into_response())
@@ -76,9 +69,9 @@ async fn redrive_all(
     State(engine): State<Engine>,
     Path(service): Path<String>,
     key: IdempotencyKey,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
-    let limit = Parameters(query).limit()?;
+    let limit = parameters.limit()?;
     let service = engine.registry().stored_name(&service).to_owned();
     let page = engine.inspection().letters(Some(&service), limit, None).await?;
     if key.is_used(&engine, REDRIVE_ALL, &service).await? {
@@ -87,13 +80,13 @@ async fn redrive_all(
     let engine = &engine;
     let matched = page.items.len();
     let orders =
-        page.items.into_iter().map(|letter| async move { (redrive_one(engine, &letter.at, None).await, letter) });
+        page.items.into_iter().map(|letter| async move { (engine.redrive_once(&letter.at, None).await, letter) });
     let mut answers = futures_util::stream::iter(orders).buffered(CONCURRENT);
     let mut succeeded = Vec::new();
     let mut failed = Vec::new();
     while let Some((answer, letter)) = answers.next().await {
         let place = letter.at.place();
-        match answer {
+        match answer.map_err(AdminError::from).and_then(|answer| settled(&letter.at, answer)) {
             Ok(id) => succeeded.push(RedrivenLetter { place, new_invocation_id: id.map(|id| id.to_string()) }),
             Err(error) => {
                 failed.push(RefusedLetter { place, error: error.message, abide_code: error.code.to_string() });
@@ -105,15 +98,6 @@ async fn redrive_all(
     }
     let more = page.next.is_some();
     Ok(answer::json(&Redriven { matched, succeeded, failed, more }))
-}
-
-/// Redrives a dead letter and returns the new invocation id, if the engine reports one.
-async fn redrive_one(
-    engine: &Engine,
-    at: &LetterAddress,
-    key: Option<OrderKey>,
-) -> Result<Option<InvocationId>, AdminError> {
-    settled(at, engine.redrive_once(at, key).await?)
 }
 
 fn settled(at: &LetterAddress, answer: Answer) -> Result<Option<InvocationId>, AdminError> {
@@ -130,7 +114,7 @@ fn unknown(at: &LetterAddress) -> AdminError {
     AdminError::not_found(format!("The requested dead letter '{service}/{partition}/{seq}' does not exist"))
 }
 
-fn address(engine: &Engine, (service, partition, seq): (String, String, String)) -> Result<LetterAddress, AdminError> {
+fn address(engine: &Engine, Path((service, partition, seq)): LetterPath) -> Result<LetterAddress, AdminError> {
     let service = engine.registry().stored_name(&service).to_owned();
     let parse = || {
         let partition = partition.parse().ok().or_else(|| partition.parse().ok().map(PartitionId))?;

@@ -60,6 +60,7 @@ pub use self::cluster::problems::serious;
 pub use self::erasures::audit::without_erased_key;
 pub use self::query::install_sql;
 pub use self::request::json as parse_json;
+pub use self::state::state_document;
 
 /// Largest request body, in bytes: the largest input or state field with the JSON around it.
 pub const BODY_BYTES_MAX: usize = limits::BODY_BYTES_MAX + (1 << 20);

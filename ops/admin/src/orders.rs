@@ -12,7 +12,7 @@ use abide_model::protocol::Failure;
 use abide_model::protocol::scope::Scope;
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, patch, post};
@@ -72,12 +72,12 @@ fn deployment(text: Option<&str>, default: Deployment) -> Result<Deployment, Adm
 async fn control(
     State(engine): State<Engine>,
     Path((id, name)): Path<(String, String)>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
     operator: invoke::Operator,
     key: IdempotencyKey,
     body: Bytes,
 ) -> Result<Response, AdminError> {
-    let order = parse(&name, &Parameters(query), engine.clock())?;
+    let order = parse(&name, &parameters, engine.clock())?;
     let id = request::stored_id(&engine, &id).await?;
     // Generated clients send an empty document in place of no body.
     let has_input = !matches!(body.trim_ascii(), b"" | b"{}" | b"null");
@@ -102,10 +102,10 @@ async fn control(
 async fn resolve(
     State(engine): State<Engine>,
     Path(id): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<StatusCode, AdminError> {
     let id = request::stored_id(&engine, &id).await?;
-    let decision = Parameters(query).get("decision").unwrap_or_default().parse::<abide_api::PreparedDecision>();
+    let decision = parameters.get("decision").unwrap_or_default().parse::<abide_api::PreparedDecision>();
     let decision = decision.map_err(|error| AdminError::invalid(error.to_string()))?;
     effect_of(id, engine.resolve(id, decision).await?).map(|_| StatusCode::OK)
 }
@@ -164,10 +164,9 @@ pub(super) fn parse(name: &str, parameters: &Parameters, now: Millis) -> Result<
 async fn end(
     State(engine): State<Engine>,
     Path(id): Path<String>,
-    RawQuery(query): RawQuery,
-) -> Result<Response, AdminError> {
+    parameters: Parameters,
+) -> Result<StatusCode, AdminError> {
     let id = request::stored_id(&engine, &id).await?;
-    let parameters = Parameters(query);
     let mode = parameters.get("mode").unwrap_or(InvocationOrder::Cancel.word().into());
     let order = match mode.parse() {
         Ok(InvocationOrder::Cancel) => Order::Cancel,
@@ -179,11 +178,8 @@ async fn end(
         }
     };
     match engine.control(id, order).await? {
-        Answer::Done | Answer::Appended | Answer::Created(_) | Answer::Node(_) | Answer::AlreadyCompleted => {
-            Ok(StatusCode::ACCEPTED.into_response())
-        }
-        Answer::NotFound => Err(AdminError::unknown_invocation(id)),
-        Answer::Refused(failure) => Err(AdminError::refused(&failure)),
+        Answer::AlreadyCompleted => Ok(StatusCode::ACCEPTED),
+        answer => effect_of(id, answer).map(|_| StatusCode::ACCEPTED),
     }
 }
 
@@ -205,7 +201,7 @@ pub(super) async fn apply(
     effect_of(id, engine.control_once(id, order, key.of("restart", &id.to_string())).await?)
 }
 
-fn effect_of(id: InvocationId, answer: Answer) -> Result<OrderEffect, AdminError> {
+pub(super) fn effect_of(id: InvocationId, answer: Answer) -> Result<OrderEffect, AdminError> {
     match answer {
         Answer::Done | Answer::Node(_) => Ok(OrderEffect::Applied),
         Answer::Appended => Ok(OrderEffect::Deferred),

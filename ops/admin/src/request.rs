@@ -1,6 +1,7 @@
 //! Parses the ids, parameters and bodies of requests.
 
 use std::borrow::Cow;
+use std::convert::Infallible;
 
 use abide_api::{ROUTES, Route, input};
 use abide_engine::engine::Engine;
@@ -8,7 +9,8 @@ use abide_inspect::{Cursor, Filter, FilterError};
 use abide_model::error;
 use abide_model::id::{InvocationId, Millis};
 use abide_sdk::service::ServiceDescriptor;
-use axum::extract::Request;
+use axum::extract::{FromRequestParts, Request};
+use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use serde_json::error::Category;
@@ -20,6 +22,14 @@ const LIMIT_DEFAULT: usize = 100;
 pub(super) const LIMIT_MAX: usize = 1_000;
 
 pub(super) struct Parameters(pub(super) Option<String>);
+
+impl<S: Sync> FromRequestParts<S> for Parameters {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(Self(parts.uri.query().map(str::to_owned)))
+    }
+}
 
 impl Parameters {
     /// The value of the first parameter of this name, decoded.
@@ -47,6 +57,11 @@ impl Parameters {
         let parse =
             |text: Cow<'_, str>| text.parse().map_err(|_| AdminError::invalid(format!("`{name}` must be a number")));
         self.get(name).map(parse).transpose()
+    }
+
+    pub(super) fn flag(&self, name: &str) -> Result<bool, AdminError> {
+        let text = self.get(name).unwrap_or("false".into());
+        text.parse().map_err(|_| AdminError::invalid(format!("`{name}` must be true or false, not '{text}'")))
     }
 }
 

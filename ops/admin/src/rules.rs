@@ -9,7 +9,7 @@ use abide_model::error::{INVALID_REQUEST, TOO_LARGE};
 use abide_model::scope_rule::{self, DESCRIPTION_BYTES_MAX, RULES_MAX, ScopeRule, ScopeRuleChange, ScopeRuleOrder};
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post, put};
@@ -19,7 +19,7 @@ use super::{cluster_limits, request};
 
 pub(super) fn routes() -> Router<Engine> {
     // The path of Restate's rules is also that of a native limit with the name `rules`.
-    let describe_limit = async |engine: State<Engine>, query: RawQuery| {
+    let describe_limit = async |engine: State<Engine>, query: request::Parameters| {
         cluster_limits::describe(engine, Path("rules".to_owned()), query).await
     };
     Router::new()

@@ -10,7 +10,7 @@ use abide_model::protocol::Header;
 use abide_model::protocol::credentials::{MASK, masked};
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, patch};
@@ -37,8 +37,8 @@ pub(super) fn routes() -> Router<Engine> {
         .route("/schedules/{name}/{order}", patch(order))
 }
 
-async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
-    let limit = match Parameters(query.clone()).get("limit") {
+async fn list(State(engine): State<Engine>, parameters: Parameters) -> Result<Response, AdminError> {
+    let limit = match parameters.get("limit") {
         None => PER_PAGE_DEFAULT,
         Some(text) => {
             let known = text.parse().ok().filter(|limit| (1..=SCHEDULES_PER_PAGE_MAX).contains(limit));
@@ -46,7 +46,6 @@ async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result
             known.ok_or_else(|| AdminError::invalid(reason))?
         }
     };
-    let parameters = Parameters(query);
     let after = parameters.get("after");
     let found = engine.schedules().list(after.as_deref(), limit).await?;
     // A full page always has a cursor, so the last page may be empty.
@@ -62,15 +61,11 @@ async fn describe(State(engine): State<Engine>, Path(name): Path<String>) -> Res
 async fn put(
     State(engine): State<Engine>,
     Path(name): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
     operator: Operator,
     body: Body,
 ) -> Result<Response, AdminError> {
-    let create_only = match Parameters(query).get("create_only").as_deref() {
-        None | Some("false") => false,
-        Some("true") => true,
-        Some(other) => return Err(AdminError::invalid(format!("`create_only` must be true or false, not '{other}'"))),
-    };
+    let create_only = parameters.flag("create_only")?;
     let mut body = body::read(&read(body).await?)?;
     let paused = body.paused;
     let version = body.version.take();

@@ -4,7 +4,7 @@ use abide_api::{ObjectName, SearchResults, input, search_filter};
 use abide_engine::engine::{Engine, SCHEDULES_PER_PAGE_MAX};
 use abide_sdk::service::ServiceDescriptor;
 use axum::Router;
-use axum::extract::{RawQuery, State};
+use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
 
@@ -21,8 +21,7 @@ pub(super) fn routes() -> Router<Engine> {
     Router::new().route("/search", get(search))
 }
 
-async fn search(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
+async fn search(State(engine): State<Engine>, parameters: Parameters) -> Result<Response, AdminError> {
     let text = parameters.get("text").unwrap_or_default();
     let mut found = SearchResults { filter: search_filter(&text), ..SearchResults::default() };
     request::filter(&found.filter)?;

@@ -94,9 +94,7 @@ async fn handlers(
     Path(name): Path<String>,
 ) -> Result<Response, AdminError> {
     let service = request::service(&admin.engine, &name)?;
-    let numbers = 0..service.handlers.len();
-    let handlers = numbers.map(|number| metadata::handler(&service, number, &admin.defaults, client)).collect();
-    Ok(answer::json(&Handlers { handlers }))
+    Ok(answer::json(&Handlers { handlers: admin.metadata(&service, client).handlers }))
 }
 
 async fn handler(

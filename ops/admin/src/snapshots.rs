@@ -7,7 +7,7 @@ use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::{SnapshotError, SnapshotId};
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{RawQuery, State};
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
@@ -44,8 +44,7 @@ async fn create(State(engine): State<Engine>, body: Bytes) -> Result<Response, A
 }
 
 /// Lists the stored snapshots, newest first.
-async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
+async fn list(State(engine): State<Engine>, parameters: Parameters) -> Result<Response, AdminError> {
     let limit = parameters.number("limit")?.unwrap_or(LIMIT_DEFAULT) as usize;
     let archive = archive(&engine)?;
     let partitions = chosen(archive, parameters.get("partition").as_deref())?;

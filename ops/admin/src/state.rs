@@ -13,6 +13,7 @@ use std::time::Duration;
 use abide_api::{Edited, Keys, StateChange, StateReplacement, Time};
 use abide_engine::engine::Engine;
 use abide_host::port::Refusal;
+use abide_inspect::ObjectState;
 use abide_model::command::{FieldChange, OutcomeKind, StateEdit, StateVersion};
 use abide_model::error;
 use abide_model::id::{InvocationId, ObjectId};
@@ -20,7 +21,7 @@ use abide_model::limits;
 use abide_model::protocol::scope::Scope;
 use axum::Router;
 use axum::body::Bytes as Body;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
@@ -74,6 +75,12 @@ async fn read(State(engine): State<Engine>, Path(path): Path<StatePath>) -> Resu
     let ObjectId { service, key } = path.checked(&engine)?;
     let object = stored_object(&engine, service, key).await?;
     let state = engine.inspection().state(object.clone()).await?;
+    Ok(answer::json(&state_document(object, state)))
+}
+
+/// Converts a stored state to its form in the API. The command uses it for the states in a backup.
+#[must_use]
+pub fn state_document(object: ObjectId, state: ObjectState) -> abide_api::State {
     let mut fields = BTreeMap::new();
     let mut binary = BTreeMap::new();
     for (name, value) in state.fields {
@@ -82,7 +89,7 @@ async fn read(State(engine): State<Engine>, Path(path): Path<StatePath>) -> Resu
             Err(_) => drop(binary.insert(name, STANDARD.encode(&value))),
         }
     }
-    Ok(answer::json(&abide_api::State {
+    abide_api::State {
         service: object.service,
         key: object.key,
         version: version_text(state.version),
@@ -91,15 +98,14 @@ async fn read(State(engine): State<Engine>, Path(path): Path<StatePath>) -> Resu
         collections: state.collections,
         expires_at: state.expires_at.map(Time),
         queued: state.queued,
-    }))
+    }
 }
 
 async fn keys(
     State(engine): State<Engine>,
     Path(service): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
     let object = stored_object(&engine, service, String::new()).await?;
     let prefix = parameters.get("prefix");
     let after = parameters.get("after");
@@ -127,7 +133,7 @@ async fn replace(
     if let Some(name) = scope {
         object_key = Scope::new(&name).map_err(|error| AdminError::invalid(error.to_string()))?.qualify(&object_key);
     }
-    let changes = new_state.into_iter().map(|(field, value)| change_of(field, Some(value.into())));
+    let changes = new_state.into_iter().map(|(field, value)| FieldChange { field, value: Some(value.into()) });
     let object = object(&engine, service, object_key)?;
     let expected = match version.as_deref().and_then(ContentVersion::parse) {
         Some(contents) => Some(contents.resolve(&engine, &object).await?),
@@ -149,9 +155,9 @@ async fn change(State(engine): State<Engine>, Path(path): Path<StatePath>, body:
     }
     let set = set.into_iter().map(|(field, value)| {
         let value = Bytes::copy_from_slice(value.get().as_bytes());
-        change_of(field, Some(value))
+        FieldChange { field, value: Some(value) }
     });
-    let changes = set.chain(clear.into_iter().map(|field| change_of(field, None))).collect();
+    let changes = set.chain(clear.into_iter().map(|field| FieldChange { field, value: None })).collect();
     let edit = StateEdit { expected: expected(version.as_deref())?, replace: false, changes };
     apply(&engine, object(&engine, service, key)?, edit, StatusCode::OK).await
 }
@@ -159,10 +165,10 @@ async fn change(State(engine): State<Engine>, Path(path): Path<StatePath>, body:
 async fn clear(
     State(engine): State<Engine>,
     Path(path): Path<StatePath>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
     let ObjectId { service, key } = path.checked(&engine)?;
-    let expected = expected(Parameters(query).get("version").as_deref())?;
+    let expected = expected(parameters.get("version").as_deref())?;
     let edit = StateEdit { expected, replace: true, changes: Vec::new() };
     apply(&engine, stored_object(&engine, service, key).await?, edit, StatusCode::OK).await
 }
@@ -213,10 +219,6 @@ fn check(edit: &StateEdit) -> Result<(), AdminError> {
         }
     }
     Ok(())
-}
-
-fn change_of(field: String, value: Option<Bytes>) -> FieldChange {
-    FieldChange { field, value }
 }
 
 fn object(engine: &Engine, service: String, key: String) -> Result<ObjectId, AdminError> {

@@ -13,7 +13,7 @@ use abide_model::error::{NO_BROKER, UNSUPPORTED};
 use abide_model::subscription::{self, SourceRow, StoredProperties, SubscriptionRow, SubscriptionsRow};
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, patch};
@@ -35,8 +35,7 @@ pub(super) fn routes() -> Router<Engine> {
         .merge(clusters::routes())
 }
 
-async fn list(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
+async fn list(State(engine): State<Engine>, parameters: Parameters) -> Result<Response, AdminError> {
     let matches = |name, uri: String| parameters.get(name).is_none_or(|wanted| wanted == uri);
     let mut all = engine.sources().definitions().await?.subscriptions;
     all.retain(|_, row| matches("source", row.source_uri()) && matches("sink", row.sink_uri()));
@@ -56,7 +55,8 @@ async fn create(State(engine): State<Engine>, body: Bytes) -> Result<Response, A
         return respond(&engine, definitions, &existing, StatusCode::OK).await;
     }
     // Restate names the consumer group after the subscription, so a given id also takes over its offsets.
-    row.starts = start::starts(&engine, &definitions, &id, &row, body.id).await?;
+    let topic = SubscribedTopic { engine: &engine, definitions: &definitions, subscription: &row };
+    row.starts = start::starts(topic, &id, body.id).await?;
     let insert = |definitions: &mut SubscriptionsRow| {
         if find_existing(definitions, &row, Some(&id))?.is_none() {
             definitions.subscriptions.insert(id.clone(), row.clone());
@@ -159,18 +159,23 @@ fn brokers(engine: &Engine) -> Result<Arc<dyn Brokers>, AdminError> {
     })
 }
 
-/// Asks Kafka for the offsets of `target` in the topic of a subscription.
-async fn locate(
-    engine: &Engine,
-    definitions: &SubscriptionsRow,
-    subscription: &SubscriptionRow,
-    target: SeekTarget,
-) -> Result<Vec<SourceRow>, AdminError> {
-    let brokers = brokers(engine)?;
-    let properties = definitions.properties_of(subscription);
-    let topic = subscription.topic.clone();
-    let located = tokio::task::spawn_blocking(move || brokers.locate(&properties, &topic, &target)).await;
-    Ok(located.map_err(|_| BrokerError::Failed("the client has ended".to_owned()))??)
+/// The topic of a subscription, with the definitions that name its brokers.
+#[derive(Clone, Copy)]
+struct SubscribedTopic<'a> {
+    engine: &'a Engine,
+    definitions: &'a SubscriptionsRow,
+    subscription: &'a SubscriptionRow,
+}
+
+impl SubscribedTopic<'_> {
+    /// Asks Kafka for the offsets of `target`.
+    async fn locate(self, target: SeekTarget) -> Result<Vec<SourceRow>, AdminError> {
+        let brokers = brokers(self.engine)?;
+        let properties = self.definitions.properties_of(self.subscription);
+        let topic = self.subscription.topic.clone();
+        let located = tokio::task::spawn_blocking(move || brokers.locate(&properties, &topic, &target)).await;
+        Ok(located.map_err(|_| BrokerError::Failed("the client has ended".to_owned()))??)
+    }
 }
 
 impl From<BrokerError> for AdminError {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use abide_access::Authenticator;
 use abide_api::{Identity, TokenDetails, Tokens, Whoami};
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
@@ -71,8 +71,7 @@ async fn rotate_key(State(access): State<Authenticator>) -> Result<StatusCode, A
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn audit(State(access): State<Authenticator>, RawQuery(query): RawQuery) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
+async fn audit(State(access): State<Authenticator>, parameters: Parameters) -> Result<Response, AdminError> {
     let given = |name| parameters.get(name).filter(|value| !value.is_empty());
     Ok(answer::json(&access.audit(given("name").as_deref(), parameters.limit()?, given("after").as_deref()).await?))
 }

@@ -17,7 +17,7 @@ use abide_model::command::{MetaAction, PlaceReplicas};
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::{NodeState, PlacementRow};
 use axum::Router;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::post;
@@ -47,14 +47,10 @@ pub(super) fn routes<H: ClusterControl>() -> Router<H> {
 async fn remove<H: ClusterControl>(
     State(control): State<H>,
     Path(id): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
     let node = orders::node(&id)?;
-    let force = match Parameters(query).get("force").as_deref() {
-        None | Some("false") => false,
-        Some("true") => true,
-        Some(other) => return Err(AdminError::invalid(format!("`force` must be true or false, not '{other}'"))),
-    };
+    let force = parameters.flag("force")?;
     let view = settled_view(&control, node).await;
     let gone = view.row(node)?.state() == NodeState::Removed;
     if !gone && !view.is_empty(node) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use abide_api::{DeploymentRemoval, DeploymentsRemoved, FailedRemoval};
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
@@ -18,9 +18,9 @@ const IDS_PER_REQUEST_MAX: usize = 1_000;
 pub(super) async fn one(
     State(admin): State<Registrar>,
     Path(id): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<StatusCode, AdminError> {
-    remove(&admin, &id, Parameters(query).get("force").as_deref() == Some("true")).await?;
+    remove(&admin, &id, parameters.get("force").as_deref() == Some("true")).await?;
     Ok(StatusCode::ACCEPTED)
 }
 

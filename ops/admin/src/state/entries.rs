@@ -4,7 +4,7 @@ use abide_api::{CollectionEntry, CollectionPage};
 use abide_engine::engine::Engine;
 use abide_model::limits::ENTRY_KEY_BYTES_MAX;
 use abide_sdk::__private::{decode_entry_key, encode_entry_key};
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,9 +17,8 @@ use crate::request::Parameters;
 pub(super) async fn list(
     State(engine): State<Engine>,
     Path((service, key, field)): Path<(String, String, String)>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
     let object = super::stored_object(&engine, service, key).await?;
     let from = parameters.parse("from", first_key)?.max(parameters.parse("after", key_after)?).unwrap_or_default();
     let missing = format!("field `{field}` of {object} is not a stored map or log; the state shows its value");

@@ -2,7 +2,6 @@
 //!
 //! Each object gets an edit that names the version from which it was computed, so a concurrent write is never lost.
 
-use std::fmt;
 use std::sync::Arc;
 
 use abide_api::{Migrated, SkippedObject};
@@ -15,7 +14,7 @@ use abide_model::protocol::Failure;
 use abide_sdk::__private::StateLevel;
 use abide_sdk::StateError;
 use abide_sdk::service::{Executable, Kind};
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::response::Response;
 use futures_util::{StreamExt as _, stream};
 use tokio::time::timeout;
@@ -33,40 +32,27 @@ enum ObjectMigration {
 }
 
 /// The reason why an object keeps its stored form.
+#[derive(Debug, thiserror::Error)]
 enum MigrationError {
+    #[error("an invocation is using it; repeat the migration after that has ended")]
     Busy,
+    #[error("the code that reads its state panicked")]
     Panicked,
+    #[error("{0}")]
     Unreadable(StateError),
-    Engine(EngineError),
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error("{}", .0.message)]
     Refused(Failure),
+    #[error("the outcome is unknown; repeat the migration")]
     Unknown,
-}
-
-impl From<EngineError> for MigrationError {
-    fn from(error: EngineError) -> Self {
-        Self::Engine(error)
-    }
-}
-
-impl fmt::Display for MigrationError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Busy => f.write_str("an invocation is using it; repeat the migration after that has ended"),
-            Self::Panicked => f.write_str("the code that reads its state panicked"),
-            Self::Unreadable(error) => error.fmt(f),
-            Self::Engine(error) => error.fmt(f),
-            Self::Refused(failure) => f.write_str(&failure.message),
-            Self::Unknown => f.write_str("the outcome is unknown; repeat the migration"),
-        }
-    }
 }
 
 pub(super) async fn page(
     State(engine): State<Engine>,
     Path(service): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
-    let parameters = Parameters(query);
     let service = super::object(&engine, service, String::new())?.service;
     let Some(code) = engine.registry().get(&service).filter(|code| code.remote().is_none()) else {
         return Err(AdminError::invalid(format!(

@@ -8,7 +8,7 @@ use abide_model::command::{FieldChange, StateEdit};
 use abide_model::image::{CollectionLoad, RestoreStep};
 use abide_model::table::LogRestore;
 use axum::body::Bytes as Body;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use base64::Engine as _;
@@ -25,9 +25,9 @@ const ABSENT: &str = "absent.";
 pub(super) async fn digest(
     State(engine): State<Engine>,
     Path(name): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
-    let key = Parameters(query).get("key").unwrap_or_default().into_owned();
+    let key = parameters.get("key").unwrap_or_default().into_owned();
     let named = StatePath { name, key }.checked(&engine)?;
     let object = super::stored_object(&engine, named.service, named.key).await?;
     let read_at = clock::now();

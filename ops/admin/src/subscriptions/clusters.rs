@@ -5,7 +5,7 @@ use abide_engine::engine::Engine;
 use abide_model::subscription::{KafkaClusterRow, StoredProperties, SubscriptionsRow};
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
@@ -30,11 +30,11 @@ async fn list(State(engine): State<Engine>) -> Result<Response, AdminError> {
 async fn describe(
     State(engine): State<Engine>,
     Path(name): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<Response, AdminError> {
     let mut all = engine.sources().definitions().await?;
     let mut cluster = document(&all, &name)?;
-    if is_set(query, "include_subscriptions")? {
+    if is_set(&parameters, "include_subscriptions")? {
         all.subscriptions.retain(|_, subscription| subscription.cluster == name);
         cluster.subscriptions = report::documents(&engine, &all.subscriptions).await;
     }
@@ -80,9 +80,9 @@ async fn update(State(engine): State<Engine>, Path(name): Path<String>, body: By
 async fn delete(
     State(engine): State<Engine>,
     Path(name): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Result<StatusCode, AdminError> {
-    let is_forced = is_set(query, "force")?;
+    let is_forced = is_set(&parameters, "force")?;
     let remove = |all: &mut SubscriptionsRow| {
         all.clusters.remove(&name).ok_or_else(|| unknown(&name))?;
         if !is_forced && all.subscriptions.values().any(|subscription| subscription.cluster == name) {
@@ -95,8 +95,8 @@ async fn delete(
     Ok(StatusCode::ACCEPTED)
 }
 
-fn is_set(query: Option<String>, name: &str) -> Result<bool, AdminError> {
-    Ok(Parameters(query).parse(name, str::parse::<bool>)?.unwrap_or(false))
+fn is_set(parameters: &Parameters, name: &str) -> Result<bool, AdminError> {
+    Ok(parameters.parse(name, str::parse::<bool>)?.unwrap_or(false))
 }
 
 fn document(all: &SubscriptionsRow, name: &str) -> Result<KafkaCluster, AdminError> {

@@ -2,13 +2,13 @@
 
 use abide_api::{SeekBody, input};
 use abide_engine::engine::{Engine, SeekTarget};
-use abide_model::subscription::{SourceId, SourceRow, SourceStart, SubscriptionRow, SubscriptionsRow};
+use abide_model::subscription::{SourceId, SourceRow, SourceStart, SubscriptionsRow};
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 
-use super::{locate, respond, unknown};
+use super::{SubscribedTopic, respond, unknown};
 use crate::answer::AdminError;
 use crate::request;
 
@@ -20,7 +20,7 @@ pub(super) async fn seek(
     let body: SeekBody = request::json(&body)?;
     let definitions = engine.sources().definitions().await?;
     let subscription = definitions.subscriptions.get(&id).ok_or_else(|| unknown(&id))?;
-    let mut rows = targets(&engine, &definitions, subscription, &body).await?;
+    let mut rows = targets(SubscribedTopic { engine: &engine, definitions: &definitions, subscription }, &body).await?;
     if let Some(partition) = body.partition {
         rows.retain(|row| row.0 == partition);
     }
@@ -50,9 +50,7 @@ pub(super) async fn seek(
 
 /// Returns the new row of each partition of the topic, by its number.
 async fn targets(
-    engine: &Engine,
-    definitions: &SubscriptionsRow,
-    subscription: &SubscriptionRow,
+    topic: SubscribedTopic<'_>,
     SeekBody { to, partition }: &SeekBody,
 ) -> Result<Vec<(u32, SourceRow)>, AdminError> {
     let offset = to.parse::<u64>().ok();
@@ -65,10 +63,10 @@ async fn targets(
             AdminError::invalid(format!("`to` must be `earliest`, `latest`, an offset or a time: {error}"))
         })?),
     };
-    if matches!(target, SeekTarget::Time(time) if time > engine.clock()) {
+    if matches!(target, SeekTarget::Time(time) if time > topic.engine.clock()) {
         return Err(AdminError::invalid("the time is in the future; `latest` skips all unread records"));
     }
-    let mut rows = locate(engine, definitions, subscription, target).await?;
+    let mut rows = topic.locate(target).await?;
     if let Some(partition) = partition {
         let SourceRow { position, end, .. } = rows.get_mut(*partition as usize).ok_or_else(no_partition)?;
         if offset.is_some_and(|offset| !(position.offset..=*end).contains(&offset)) {

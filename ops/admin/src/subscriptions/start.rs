@@ -5,25 +5,24 @@
 use abide_engine::engine::{Engine, SeekTarget};
 use abide_model::subscription::{SourceId, SourceRow, SourceStart, SubscriptionRow, SubscriptionsRow};
 
-use super::locate;
+use super::SubscribedTopic;
 use crate::answer::AdminError;
 
 const RESET: &str = "auto.offset.reset";
 
 /// Returns a start for each partition of the topic. `default_group` applies without the property `group.id`.
 pub(super) async fn starts(
-    engine: &Engine,
-    definitions: &SubscriptionsRow,
+    topic: SubscribedTopic<'_>,
     id: &str,
-    subscription: &SubscriptionRow,
     default_group: Option<String>,
 ) -> Result<Vec<SourceStart>, AdminError> {
+    let SubscribedTopic { engine, definitions, subscription } = topic;
     let named_group = definitions.properties_of(subscription).remove("group.id");
     let group = named_group.or(default_group);
     if let Some(group) = &group {
         check_unshared(definitions, subscription, group)?;
     }
-    let mut rows = locate(engine, definitions, subscription, SeekTarget::Initial { group: group.clone() }).await?;
+    let mut rows = topic.locate(SeekTarget::Initial { group: group.clone() }).await?;
     let mut earlier = earlier_offsets(engine, id, subscription, &rows).await?;
     if let Some(last_known) = earlier.iter().rposition(Option::is_some) {
         // These partitions were added after the earlier subscription's last check, so all of their records are new.
@@ -32,10 +31,10 @@ pub(super) async fn starts(
             *earlier = Some(0);
         }
         if let Some(group) = group {
-            check_group(engine, definitions, subscription, &group, &earlier).await?;
+            check_group(topic, &group, &earlier).await?;
         }
     } else if let Some(group) = group.filter(|_| !subscription.options.values.contains_key(RESET)) {
-        check_coverage(engine, definitions, subscription, &group).await?;
+        check_coverage(topic, &group).await?;
     }
     Ok(rows.into_iter().map(|row| SourceStart { row, replaces: None }).collect())
 }
@@ -72,15 +71,9 @@ async fn earlier_offsets(
 
 /// Refuses a group that is ahead of the `earlier` offsets. Either another consumer has run the records in between, or a
 /// restore or a seek wants them again, and only the operator knows which.
-async fn check_group(
-    engine: &Engine,
-    definitions: &SubscriptionsRow,
-    subscription: &SubscriptionRow,
-    group: &str,
-    earlier: &[Option<u64>],
-) -> Result<(), AdminError> {
-    let committed = group_offsets_or("earliest", engine, definitions, subscription, group).await?;
-    let firsts = locate(engine, definitions, subscription, SeekTarget::Earliest).await?;
+async fn check_group(topic: SubscribedTopic<'_>, group: &str, earlier: &[Option<u64>]) -> Result<(), AdminError> {
+    let committed = group_offsets_or("earliest", topic, group).await?;
+    let firsts = topic.locate(SeekTarget::Earliest).await?;
     for ((committed, first), earlier) in committed.iter().zip(&firsts).zip(earlier) {
         if earlier.is_some_and(|earlier| committed.position.offset > earlier.max(first.position.offset)) {
             return Err(AdminError::conflict(format!(
@@ -94,14 +87,9 @@ async fn check_group(
 
 /// Refuses a group that lacks the offset of a partition with records. Any start there could skip or repeat records,
 /// and a mistyped name looks like a new group.
-async fn check_coverage(
-    engine: &Engine,
-    definitions: &SubscriptionsRow,
-    subscription: &SubscriptionRow,
-    group: &str,
-) -> Result<(), AdminError> {
-    let earliest = group_offsets_or("earliest", engine, definitions, subscription, group).await?;
-    let latest = group_offsets_or("latest", engine, definitions, subscription, group).await?;
+async fn check_coverage(topic: SubscribedTopic<'_>, group: &str) -> Result<(), AdminError> {
+    let earliest = group_offsets_or("earliest", topic, group).await?;
+    let latest = group_offsets_or("latest", topic, group).await?;
     let mut missing = Vec::new();
     for (partition, (earliest, latest)) in earliest.iter().zip(&latest).enumerate() {
         missing.extend((earliest.position != latest.position).then(|| partition.to_string()));
@@ -117,14 +105,10 @@ async fn check_coverage(
 }
 
 /// Returns the offset of `group` in each partition, or the place `reset` if the group has none.
-async fn group_offsets_or(
-    reset: &str,
-    engine: &Engine,
-    definitions: &SubscriptionsRow,
-    subscription: &SubscriptionRow,
-    group: &str,
-) -> Result<Vec<SourceRow>, AdminError> {
-    let mut asking = subscription.clone();
+async fn group_offsets_or(reset: &str, topic: SubscribedTopic<'_>, group: &str) -> Result<Vec<SourceRow>, AdminError> {
+    let mut asking = topic.subscription.clone();
     asking.options.values.insert(RESET.to_owned(), reset.to_owned());
-    locate(engine, definitions, &asking, SeekTarget::Initial { group: Some(group.to_owned()) }).await
+    SubscribedTopic { subscription: &asking, ..topic }
+        .locate(SeekTarget::Initial { group: Some(group.to_owned()) })
+        .await
 }
