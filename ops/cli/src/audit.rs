@@ -20,8 +20,7 @@ pub(crate) struct AuditArgs {
 }
 
 pub(crate) fn run(context: &CliContext, AuditArgs { name, page }: AuditArgs) -> Result<(), CliError> {
-    let fetch = || context.admin.get::<Audit>(&page.of(Path::of(["audit"]).with("name", name.as_deref())));
-    context.output.watch(page.watch.watch, fetch, |page, style| list(page, style))
+    context.show(&page.of(Path::of(["audit"]).with("name", name.as_deref())), page.watch.watch, list)
 }
 
 const COLUMNS: &[TableColumn<'_>] = &[
@@ -38,8 +37,8 @@ fn list(page: &Audit, style: &Style) -> String {
     if page.entries.is_empty() {
         return "There are no audit entries.\n".to_owned();
     }
-    let rows: Vec<_> = page.entries.iter().map(|entry| row(entry, style)).collect();
-    table::render(COLUMNS, &rows, style) + &rest(page.next.as_deref(), style)
+    let rows = page.entries.iter().map(|entry| row(entry, style));
+    table::render(COLUMNS, rows, style) + &rest(page.next.as_deref(), style)
 }
 
 fn row(entry: &AuditEntry, style: &Style) -> Vec<TableCell> {

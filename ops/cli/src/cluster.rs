@@ -1,6 +1,6 @@
 //! `abide cluster`: nodes, partitions, leaders and cluster settings.
 
-mod certs;
+pub(crate) mod certs;
 mod config;
 mod hashes;
 mod leaders;
@@ -11,10 +11,9 @@ mod status;
 use abide_api::{Cluster, Nodes, Partitions};
 use clap::Subcommand;
 
-use crate::api::{ParsedResponse, Path};
+use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::CliError;
-use crate::output::Console;
 use crate::paging::WatchArgs;
 use crate::text::{Style, clean};
 use crate::{erase, restore, snapshots};
@@ -69,19 +68,17 @@ pub(crate) enum ClusterCommand {
 pub(crate) fn run(context: &CliContext, command: ClusterCommand) -> Result<(), CliError> {
     match command {
         ClusterCommand::Status { watch } => {
-            let fetch = || context.admin.get::<Cluster>(&Path::of(["cluster"]));
-            let render =
-                |cluster: &ParsedResponse<Cluster>, style: &Style| status::render(cluster, context.admin.base(), style);
-            context.output.watch(watch.watch, fetch, render)
+            let render = |cluster: &Cluster, style: &Style| status::render(cluster, context.admin.base(), style);
+            context.show(&Path::of(["cluster"]), watch.watch, render)
         }
         ClusterCommand::Nodes { watch, command: None } => {
-            let fetch = || context.admin.get::<Nodes>(&Path::of(["cluster", "nodes"]));
-            context.output.watch(watch.watch, fetch, |all, style| nodes::list(&all.nodes, style))
+            let path = Path::of(["cluster", "nodes"]);
+            context.show(&path, watch.watch, |all: &Nodes, style| nodes::list(&all.nodes, style))
         }
         ClusterCommand::Nodes { command: Some(command), .. } => nodes::run(context, command),
         ClusterCommand::Partitions { ids, watch } if ids.is_empty() => {
-            let fetch = || context.admin.get::<Partitions>(&Path::of(["cluster", "partitions"]));
-            context.output.watch(watch.watch, fetch, |all, style| partitions::list(&all.partitions, style))
+            let path = Path::of(["cluster", "partitions"]);
+            context.show(&path, watch.watch, |all: &Partitions, style| partitions::list(&all.partitions, style))
         }
         ClusterCommand::Partitions { ids, watch } => {
             let fetch = || partitions::chosen(context, &ids);
@@ -91,18 +88,10 @@ pub(crate) fn run(context: &CliContext, command: ClusterCommand) -> Result<(), C
         ClusterCommand::Config(command) => config::run(context, command),
         ClusterCommand::Hash(hashes::HashCommand::Check) => hashes::check(context),
         ClusterCommand::Compact => erase::compact(context),
-        ClusterCommand::Certs(command) => certs(&context.output, &command),
+        ClusterCommand::Certs(command) => certs::run(&context.output, &command),
         ClusterCommand::Snapshots(command) => snapshots::online(context, command),
         ClusterCommand::Restore(args) => restore::run(context, &args),
     }
-}
-
-/// Creates certificates without contacting a node.
-///
-/// # Errors
-/// Fails if a file already exists or cannot be written.
-pub(crate) fn certs(output: &Console, command: &certs::CertsArgs) -> Result<(), CliError> {
-    certs::run(output, command)
 }
 
 fn names(names: &[String]) -> String {

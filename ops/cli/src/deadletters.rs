@@ -92,14 +92,10 @@ fn address(text: &str) -> Result<Address, String> {
 pub(crate) fn run(context: &CliContext, command: LettersCommand) -> Result<(), CliError> {
     match command {
         LettersCommand::List { service, page } => {
-            let path = || page.of(Path::of(["deadletters"]).with("service", service.as_deref()));
-            let fetch = || context.admin.get::<Letters>(&path());
-            context.output.watch(page.watch.watch, fetch, |page, style| list(page, style))
+            let path = page.of(Path::of(["deadletters"]).with("service", service.as_deref()));
+            context.show(&path, page.watch.watch, list)
         }
-        LettersCommand::Describe { letter } => {
-            let letter = context.admin.get::<LetterDetails>(&letter.path())?;
-            context.output.result(&letter, |style| describe(&letter, style))
-        }
+        LettersCommand::Describe { letter } => context.show(&letter.path(), None, describe),
         LettersCommand::Redrive { chosen: LetterArgs { service: Some(service), .. }, limit } => {
             context.output.confirm(&format!("Send all dead letters of {service} again?"))?;
             let path = Path::of(["deadletters", &service, "redrive"]).with("limit", Some(limit));
@@ -174,12 +170,8 @@ const COLUMNS: &[TableColumn] = &[
 ];
 
 fn list(page: &Letters, style: &Style) -> String {
-    let rest = rest(page.next.as_deref(), style);
-    if page.deadletters.is_empty() {
-        return format!("There are no dead letters.\n{rest}");
-    }
-    let rows: Vec<_> = page.deadletters.iter().map(|letter| row(letter, style)).collect();
-    table::render(COLUMNS, &rows, style) + &rest
+    let rows = page.deadletters.iter().map(|letter| row(letter, style));
+    table::render_or("There are no dead letters.", COLUMNS, rows, style) + &rest(page.next.as_deref(), style)
 }
 
 fn row(letter: &Letter, style: &Style) -> Vec<TableCell> {
@@ -196,11 +188,7 @@ fn row(letter: &Letter, style: &Style) -> Vec<TableCell> {
 fn describe(details: &LetterDetails, style: &Style) -> String {
     let letter = &details.letter;
     let mut out = format!("{}\n", style.paint(Tone::Strong, &place(&letter.place)));
-    let mut line = |label: &str, value: Option<String>| {
-        if let Some(value) = value.filter(|value| !value.is_empty()) {
-            out.push_str(&format!("  {label:<12}{value}\n"));
-        }
-    };
+    let mut line = |label: &str, value| out += &table::facts(12, [(label, value)]);
     let text = |text: &Option<String>| text.as_deref().map(clean);
     let headers: Vec<_> = details.headers.iter().map(|header| format!("{}={}", header.key, header.value)).collect();
     let input = details.input.clone().or_else(|| Some(format!("base64 {}", details.input_base64.as_ref()?)));

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use abide_api::{DeployedService, Deployment, DeploymentBody, DeploymentChange, Deployments, Invocations, Status};
+use abide_api::{DeployedService, Deployment, DeploymentBody, DeploymentChange, Deployments, Status};
 use clap::{Args, Subcommand};
 use ureq::http::{Method, StatusCode};
 
 use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::CliError;
+use crate::invocations::matching;
 use crate::paging::WatchArgs;
-use crate::table::{TableCell, TableColumn, render};
+use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean};
 
 /// The polling interval while a deployment drains.
@@ -132,33 +133,18 @@ pub(crate) fn run(context: &CliContext, command: DeploymentsCommand) -> Result<(
             let made = context.admin.request_with::<Deployment>(&Method::POST, &path, &body)?;
             context.output.result(&made, |_| format!("registered as {}\n", clean(&made.id)))
         }
-        DeploymentsCommand::List { watch } => {
-            let fetch = || context.admin.get::<Deployments>(&Path::of(["deployments"]));
-            context.output.watch(watch.watch, fetch, |found, style| list(found, style))
-        }
-        DeploymentsCommand::Describe { id } => {
-            let found = context.admin.get::<Deployment>(&Path::of(["deployments", &id]))?;
-            context.output.result(&found, |style| describe(&found, style))
-        }
-        DeploymentsCommand::Update(Update {
-            id,
-            uri,
-            assume_role_arn,
-            header,
-            use_http_11,
-            credentials,
-            overwrite,
-        }) => {
-            let path = Path::of(["deployments", &id]);
-            let additional_headers = (!header.is_empty()).then(|| header.into_iter().collect());
+        DeploymentsCommand::List { watch } => context.show(&Path::of(["deployments"]), watch.watch, list),
+        DeploymentsCommand::Describe { id } => context.show(&Path::of(["deployments", &id]), None, describe),
+        DeploymentsCommand::Update(update) => {
+            let path = Path::of(["deployments", &update.id]);
             let body = DeploymentChange {
-                uri,
+                uri: update.uri,
                 arn: None,
-                assume_role_arn,
-                additional_headers,
-                use_http_11,
-                credentials,
-                overwrite,
+                assume_role_arn: update.assume_role_arn,
+                additional_headers: (!update.header.is_empty()).then(|| update.header.into_iter().collect()),
+                use_http_11: update.use_http_11,
+                credentials: update.credentials,
+                overwrite: update.overwrite,
                 dry_run: true,
             };
             let found = context.admin.request_with::<Deployment>(&Method::PATCH, &path, &body)?;
@@ -207,8 +193,8 @@ fn drain(context: &CliContext, id: &str) -> Result<(), CliError> {
     let open: Vec<_> = Status::ALL.iter().filter(|it| **it != Status::Completed).map(|it| it.word()).collect();
     let filter = format!("version={id} status={}", open.join(","));
     let mut last_note = String::new();
-    while let Some(first) = first_match(context, &filter)? {
-        let now = format!("waiting for invocations that started on this deployment, such as {}", clean(&first));
+    while let Some(first) = matching(context, &filter, Some(1)).next().transpose()? {
+        let now = format!("waiting for invocations that started on this deployment, such as {}", clean(&first.id));
         if now != last_note {
             context.output.note(&now);
             last_note = now;
@@ -216,19 +202,6 @@ fn drain(context: &CliContext, id: &str) -> Result<(), CliError> {
         std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
-}
-
-/// Returns the id of the first matching invocation. A long scan returns empty pages before its end.
-fn first_match(context: &CliContext, filter: &str) -> Result<Option<String>, CliError> {
-    let mut after = None;
-    loop {
-        let path = Path::of(["invocations"]).with("after", after).with("filter", Some(filter)).with("limit", Some(1));
-        let mut page = context.admin.get::<Invocations>(&path)?.read();
-        if !page.invocations.is_empty() || page.next.is_none() {
-            return Ok(page.invocations.pop().map(|invocation| invocation.id));
-        }
-        after = page.next;
-    }
 }
 
 /// Renders the effect of the registration on each service.
@@ -262,9 +235,6 @@ const LIST: &[TableColumn] = &[
 fn list(found: &Deployments, style: &Style) -> String {
     let identity = found.identity.as_deref().map(|key| format!("Requests to deployments are signed: {}\n", clean(key)));
     let identity = identity.unwrap_or_default();
-    if found.deployments.is_empty() {
-        return format!("No deployments are registered.\n{identity}");
-    }
     let row = |deployment: &Deployment| -> Vec<TableCell> {
         let names = deployment.services.iter().map(|service| match service.current.as_deref() {
             Some(current) if current == deployment.id => clean(&service.service.name),
@@ -278,13 +248,13 @@ fn list(found: &Deployments, style: &Style) -> String {
             names.collect::<Vec<_>>().join(", ").into(),
         ]
     };
-    render(LIST, &found.deployments.iter().map(row).collect::<Vec<_>>(), style) + &identity
+    table::render_or("No deployments are registered.", LIST, found.deployments.iter().map(row), style) + &identity
 }
 
 fn describe(found: &Deployment, style: &Style) -> String {
     let mut out = format!("deployment {}\n", style.paint(Tone::Strong, &clean(&found.id)));
     let protocol = format!("{} to {}, {}", found.min_protocol_version, found.max_protocol_version, found.protocol_type);
-    for (title, value) in [
+    let facts = [
         ("address", Some(clean(&found.uri))),
         ("role", found.assume_role_arn.as_deref().map(clean)),
         ("compression", found.compression.as_deref().map(clean)),
@@ -292,11 +262,8 @@ fn describe(found: &Deployment, style: &Style) -> String {
         ("service protocol", Some(clean(&protocol))),
         ("SDK", found.sdk_version.as_deref().map(clean)),
         ("created", found.created_at.map(|at| style.time(at))),
-    ] {
-        if let Some(value) = value {
-            out.push_str(&format!("  {title:<20}{value}\n"));
-        }
-    }
+    ];
+    out += &table::facts(20, facts);
     for service in &found.services {
         let handlers: Vec<_> = service.service.handlers.iter().map(|it| clean(&it.name)).collect();
         let elsewhere = service.current.as_deref().filter(|current| *current != found.id);

@@ -56,7 +56,7 @@ pub(crate) fn run(context: &CliContext, command: FeedsCommand) -> Result<(), Cli
     let CliContext { admin, output, .. } = context;
     match command {
         FeedsCommand::List(WatchArgs { watch }) => {
-            output.watch(watch, || admin.get::<FeedList>(&Path::of(["feeds"])), |all, style| list(&all.feeds, style))
+            context.show(&Path::of(["feeds"]), watch, |all: &FeedList, style| list(&all.feeds, style))
         }
         FeedsCommand::Create { service } => {
             admin.send(&Method::PUT, &Path::of(["feeds", &service]))?.success()?;
@@ -83,11 +83,7 @@ fn read(context: &CliContext, args: FeedReadArgs) -> Result<(), CliError> {
             let end = format!("{state}. Continue with --after {}\n", clean(&page.next));
             return output.result(&page, |_| lines(&page.changes) + &end);
         }
-        if output.is_json() {
-            output.line(&page)?;
-        } else {
-            output.write(&lines(&page.changes))?;
-        }
+        output.item(&page, || lines(&page.changes))?;
         after = page.read().next;
     }
 }
@@ -105,9 +101,6 @@ const COLUMNS: &[TableColumn] = &[
 ];
 
 fn list(feeds: &[FeedSummary], style: &Style) -> String {
-    if feeds.is_empty() {
-        return "No feeds.\n".to_owned();
-    }
     let row = |feed: &FeedSummary| -> Vec<TableCell> {
         vec![
             clean(&feed.service).into(),
@@ -117,7 +110,7 @@ fn list(feeds: &[FeedSummary], style: &Style) -> String {
             feed.created_at.map(|at| style.time(at)).into(),
         ]
     };
-    table::render(COLUMNS, &feeds.iter().map(row).collect::<Vec<_>>(), style)
+    table::render_or("No feeds.", COLUMNS, feeds.iter().map(row), style)
 }
 
 #[cfg(test)]

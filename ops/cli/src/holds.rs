@@ -83,10 +83,10 @@ fn outcome(Resumed { ended, remaining }: &Resumed) -> String {
 pub(crate) fn list(context: &CliContext) -> Result<(), CliError> {
     let all = context.admin.get::<Holds>(&Path::of(["holds"]))?;
     context.output.result(&all, |style| {
-        let holds: Vec<_> = all.holds.iter().map(|hold| hold_row(hold, style)).collect();
+        let holds = all.holds.iter().map(|hold| hold_row(hold, style));
         let calls: Vec<_> = all.blocked.iter().map(|call| call_row(call, style)).collect();
-        let text = if holds.is_empty() { "No holds.\n".to_owned() } else { table::render(HOLD_COLUMNS, &holds, style) };
-        if calls.is_empty() { text } else { format!("{text}\n{}", table::render(CALL_COLUMNS, &calls, style)) }
+        let text = table::render_or("No holds.", HOLD_COLUMNS, holds, style);
+        if calls.is_empty() { text } else { format!("{text}\n{}", table::render(CALL_COLUMNS, calls, style)) }
     })
 }
 

@@ -245,7 +245,7 @@ fn invocation_table(heading: &str, invocations: &[row::InvocationSummary], style
         0 => String::new(),
         more => format!("… and {more} more; --json lists all\n"),
     };
-    format!("{heading}\n{}{rest}", table::render(&columns, &rows, style))
+    format!("{heading}\n{}{rest}", table::render(&columns, rows, style))
 }
 
 fn abandon(context: &CliContext) -> Result<(), CliError> {

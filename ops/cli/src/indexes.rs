@@ -118,7 +118,7 @@ pub(crate) fn run(context: &CliContext, command: IndexesCommand) -> Result<(), C
     match command {
         IndexesCommand::List { service, watch } => {
             let path = Path::of(["indexes"]).with("service", service);
-            output.watch(watch.watch, || admin.get::<IndexList>(&path), |all, style| list(&all.indexes, style))
+            context.show(&path, watch.watch, |all: &IndexList, style| list(&all.indexes, style))
         }
         IndexesCommand::Create { named, fields, counted, public } => {
             let body = IndexBody { fields, counted, public };
@@ -139,23 +139,15 @@ pub(crate) fn run(context: &CliContext, command: IndexesCommand) -> Result<(), C
             let path = page.of(query.of(query.named.path())).with("order", desc.then_some("desc"));
             // `--json` needs no fields. Without them, times appear as numbers.
             let fields = LazyCell::new(|| query.named.fields(context).unwrap_or_default());
-            output.watch(
-                page.watch.watch,
-                || admin.get::<IndexMatches>(&path),
-                |found, style| {
-                    hits(found, &fields, style)
-                        + &omitted(found.other_kinds)
-                        + if found.unmigrated { UNMIGRATED } else { "" }
-                },
-            )
+            context.show(&path, page.watch.watch, |found: &IndexMatches, style| {
+                hits(found, &fields, style) + &caveats(found.other_kinds, found.unmigrated)
+            })
         }
         IndexesCommand::Count { query, watch } => {
             let path = query.of(Path::of(["indexes", &query.named.service, &query.named.index, "count"]));
-            output.watch(
-                watch.watch,
-                || admin.get::<IndexTotal>(&path),
-                |found, _| total(found) + &omitted(found.other_kinds) + if found.unmigrated { UNMIGRATED } else { "" },
-            )
+            context.show(&path, watch.watch, |found: &IndexTotal, _| {
+                total(found) + &caveats(found.other_kinds, found.unmigrated)
+            })
         }
     }
 }
@@ -174,9 +166,6 @@ const LIST_COLUMNS: &[TableColumn] = &[
 ];
 
 fn list(indexes: &[IndexSummary], style: &Style) -> String {
-    if indexes.is_empty() {
-        return "No indexes.\n".to_owned();
-    }
     let row = |index: &IndexSummary| -> Vec<TableCell> {
         vec![
             clean(&index.service).into(),
@@ -191,7 +180,7 @@ fn list(indexes: &[IndexSummary], style: &Style) -> String {
             clean(&index.differences.join(", ")).into(),
         ]
     };
-    table::render(LIST_COLUMNS, &indexes.iter().map(row).collect::<Vec<_>>(), style)
+    table::render_or("No indexes.", LIST_COLUMNS, indexes.iter().map(row), style)
 }
 
 pub(crate) fn status(status: IndexStatus) -> TableCell {
@@ -218,7 +207,7 @@ fn hits(page: &IndexMatches, fields: &[IndexColumn], style: &Style) -> String {
         let values: Vec<_> = values.collect();
         vec![clean(&hit.key).into(), values.join(", ").into(), hit.partial.then(|| "partial".to_owned()).into()]
     };
-    table::render(&columns, &page.hits.iter().map(row).collect::<Vec<_>>(), style) + &rest(page.next.as_deref(), style)
+    table::render(&columns, page.hits.iter().map(row), style) + &rest(page.next.as_deref(), style)
 }
 
 const UNMIGRATED: &str = "The index may hold values from before `migrate`: see `abide status`.\n";
@@ -228,6 +217,10 @@ fn omitted(objects: u64) -> String {
         return String::new();
     }
     format!("The range omits {} whose value has another kind than the field.\n", count(objects, "object"))
+}
+
+fn caveats(other_kinds: u64, is_unmigrated: bool) -> String {
+    omitted(other_kinds) + if is_unmigrated { UNMIGRATED } else { "" }
 }
 
 fn total(total: &IndexTotal) -> String {

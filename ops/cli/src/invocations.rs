@@ -8,7 +8,7 @@ mod results;
 
 use std::time::Duration;
 
-use abide_api::{InvocationDetails, InvocationOrder, Invocations, Recording, Sort, Status, search_filter};
+use abide_api::{Invocation, InvocationOrder, Invocations, Recording, Sort, Status, search_filter};
 use clap::Subcommand;
 
 use self::filter::{FilterArgs, with_default_statuses};
@@ -128,6 +128,7 @@ pub(crate) struct StartTimeArgs {
 }
 
 pub(crate) fn run(context: &CliContext, command: InvocationsCommand) -> Result<(), CliError> {
+    let order = |chosen, request| orders::run(context, &chosen, &request);
     match command {
         InvocationsCommand::List { text, sort, count, selection, columns, page } => {
             let filter = selection.compose().into_iter().chain(text.as_deref().map(search_filter));
@@ -137,30 +138,21 @@ pub(crate) fn run(context: &CliContext, command: InvocationsCommand) -> Result<(
             let path = page.of(Path::of(["invocations"]).with("filter", filter)).with("sort", sort);
             list(context, &path, &columns, count, &page)
         }
-        InvocationsCommand::Describe { id } => {
-            let invocation = context.admin.get::<InvocationDetails>(&Path::of(["invocations", &id]))?;
-            context.output.result(&invocation, |style| describe::render(&invocation, style))
-        }
+        InvocationsCommand::Describe { id } => context.show(&Path::of(["invocations", &id]), None, describe::render),
         InvocationsCommand::Record { selection, limit } => record(context, &selection, limit),
-        InvocationsCommand::Cancel(chosen) => {
-            orders::run(context, &chosen, &OrderRequest::new(InvocationOrder::Cancel))
-        }
-        InvocationsCommand::Kill(chosen) => orders::run(context, &chosen, &OrderRequest::new(InvocationOrder::Kill)),
-        InvocationsCommand::Pause(chosen) => orders::run(context, &chosen, &OrderRequest::new(InvocationOrder::Pause)),
+        InvocationsCommand::Cancel(chosen) => order(chosen, OrderRequest::new(InvocationOrder::Cancel)),
+        InvocationsCommand::Kill(chosen) => order(chosen, OrderRequest::new(InvocationOrder::Kill)),
+        InvocationsCommand::Pause(chosen) => order(chosen, OrderRequest::new(InvocationOrder::Pause)),
         InvocationsCommand::Resume { chosen, deployment } => {
-            orders::run(context, &chosen, &OrderRequest { deployment, ..OrderRequest::new(InvocationOrder::Resume) })
+            order(chosen, OrderRequest { deployment, ..OrderRequest::new(InvocationOrder::Resume) })
         }
-        InvocationsCommand::Purge(chosen) => orders::run(context, &chosen, &OrderRequest::new(InvocationOrder::Purge)),
-        InvocationsCommand::PurgeJournal(chosen) => {
-            orders::run(context, &chosen, &OrderRequest::new(InvocationOrder::PurgeJournal))
+        InvocationsCommand::Purge(chosen) => order(chosen, OrderRequest::new(InvocationOrder::Purge)),
+        InvocationsCommand::PurgeJournal(chosen) => order(chosen, OrderRequest::new(InvocationOrder::PurgeJournal)),
+        InvocationsCommand::Restart { chosen, from, deployment } => {
+            order(chosen, OrderRequest { from, deployment, ..OrderRequest::new(InvocationOrder::Restart) })
         }
-        InvocationsCommand::Restart { chosen, from, deployment } => orders::run(
-            context,
-            &chosen,
-            &OrderRequest { from, deployment, ..OrderRequest::new(InvocationOrder::Restart) },
-        ),
         InvocationsCommand::Reschedule { chosen, when: StartTimeArgs { at, delay } } => {
-            orders::run(context, &chosen, &OrderRequest { at, delay, ..OrderRequest::new(InvocationOrder::Reschedule) })
+            order(chosen, OrderRequest { at, delay, ..OrderRequest::new(InvocationOrder::Reschedule) })
         }
         InvocationsCommand::Resolve { id, decision } => transaction::resolve(context, &id, &decision),
         InvocationsCommand::Attach { id, timeout } => results::attach(context, &id, timeout),
@@ -173,27 +165,39 @@ pub(crate) fn run(context: &CliContext, command: InvocationsCommand) -> Result<(
 fn record(context: &CliContext, selection: &FilterArgs, limit: u32) -> Result<(), CliError> {
     let started = [Status::Running, Status::Suspended, Status::BackingOff, Status::Paused];
     let filter = with_default_statuses(&selection.compose().unwrap_or_default(), started);
-    let mut after = None::<String>;
     let mut found = 0;
-    loop {
-        let path = Path::of(["invocations"]).with("filter", Some(filter.trim())).with("after", after.as_deref());
-        let page = context.admin.get::<Invocations>(&path)?;
-        for invocation in &page.invocations {
-            match context.admin.get::<Recording>(&Path::of(["invocations", &invocation.id, "recording"])) {
-                Ok(recording) => context.output.line(&recording)?,
-                Err(error) if error.exit() == Exit::NotFound => continue,
-                Err(error) => return Err(error),
-            }
-            found += 1;
-            if found == limit {
-                return Ok(());
-            }
+    for invocation in matching(context, filter.trim(), None) {
+        match context.admin.get::<Recording>(&Path::of(["invocations", &invocation?.id, "recording"])) {
+            Ok(recording) => context.output.line(&recording)?,
+            Err(error) if error.exit() == Exit::NotFound => continue,
+            Err(error) => return Err(error),
         }
-        match &page.next {
-            Some(next) => after = Some(next.clone()),
-            None => return Ok(()),
+        found += 1;
+        if found == limit {
+            break;
         }
     }
+    Ok(())
+}
+
+/// Returns the invocations that match `filter`, and fetches each page on demand.
+pub(crate) fn matching(
+    context: &CliContext,
+    filter: &str,
+    page_size: Option<usize>,
+) -> impl Iterator<Item = Result<Invocation, CliError>> {
+    let path = move |after: Option<String>| {
+        Path::of(["invocations"]).with("after", after).with("filter", Some(filter)).with("limit", page_size)
+    };
+    let mut next = Some(path(None));
+    let pages = std::iter::from_fn(move || match context.admin.get::<Invocations>(&next.take()?) {
+        Ok(page) => {
+            next = page.next.is_some().then(|| path(page.next.clone()));
+            Some(page.read().invocations.into_iter().map(Ok).collect())
+        }
+        Err(error) => Some(vec![Err(error)]),
+    });
+    pages.flatten()
 }
 
 fn list(

@@ -235,7 +235,7 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
     let output = Console::new(global.json, global.yes, global.absolute);
     // Local commands need no client.
     if let CliCommand::Cluster(cluster::ClusterCommand::Certs(command)) = &command {
-        return cluster::certs(&output, command);
+        return cluster::certs::run(&output, command);
     }
     if let CliCommand::Completions { shell } = command {
         let mut script = Vec::new();

@@ -78,9 +78,7 @@ pub(crate) fn run(context: &CliContext, command: LimitsCommand) -> Result<(), Cl
         }
         LimitsCommand::Unset { pattern } => rules::unset(context, &pattern),
         LimitsCommand::List { name, page } => {
-            let fetch =
-                || context.admin.get::<LimitUsages>(&page.of(Path::of(["limits"]).with("name", name.as_deref())));
-            context.output.watch(page.watch.watch, fetch, |page, style| list(page, style))
+            context.show(&page.of(Path::of(["limits"]).with("name", name.as_deref())), page.watch.watch, list)
         }
         LimitsCommand::Describe { named: LimitArgs { name, tenant }, limit } => {
             let path = Path::of(["limits", &name]).with("tenant", tenant).with("limit", Some(limit));
@@ -111,10 +109,6 @@ const LIST_COLUMNS: &[TableColumn] = &[
 ];
 
 fn list(page: &LimitUsages, style: &Style) -> String {
-    let rest = rest(page.next.as_deref(), style);
-    if page.limits.is_empty() {
-        return format!("No limit is in use.\n{rest}");
-    }
     let row = |LimitUsage { limit, held, cooling, waiting }: &LimitUsage| -> Vec<TableCell> {
         let allows = match limit.per_ms {
             Some(ms) => format!("{} per {}", limit.permits, span(Duration::from_millis(ms))),
@@ -129,7 +123,8 @@ fn list(page: &LimitUsages, style: &Style) -> String {
             TableCell::number(Some(waiting)),
         ]
     };
-    table::render(LIST_COLUMNS, &page.limits.iter().map(row).collect::<Vec<_>>(), style) + &rest
+    table::render_or("No limit is in use.", LIST_COLUMNS, page.limits.iter().map(row), style)
+        + &rest(page.next.as_deref(), style)
 }
 
 fn describe(details: &LimitDetails, style: &Style) -> String {
@@ -154,7 +149,7 @@ fn invocations(title: &str, first: &[PermitHolder], total: u64, style: &Style) -
             style.time(holder.since).into(),
         ]
     };
-    let rows = table::render(&columns, &first.iter().map(row).collect::<Vec<_>>(), style);
+    let rows = table::render(&columns, first.iter().map(row), style);
     match total.saturating_sub(first.len() as u64) {
         0 => format!("\n{rows}"),
         more => format!("\n{rows}… and {more} more\n"),

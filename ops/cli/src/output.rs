@@ -107,6 +107,11 @@ impl Console {
         self.write(&json(document, false))
     }
 
+    /// Prints one item of a stream: as a line of JSON with `--json`, and otherwise as text.
+    pub(crate) fn item(&self, document: &impl Serialize, render: impl FnOnce() -> String) -> Result<(), CliError> {
+        if self.json { self.line(document) } else { self.write(&render()) }
+    }
+
     /// Writes `text` to standard output, with its control characters escaped.
     ///
     /// # Errors

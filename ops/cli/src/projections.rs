@@ -30,8 +30,7 @@ pub(crate) fn run(context: &CliContext, command: ProjectionsCommand) -> Result<(
     let CliContext { admin, output, .. } = context;
     match command {
         ProjectionsCommand::List(WatchArgs { watch }) => {
-            let fetch = || admin.get::<ProjectionList>(&Path::of(["projections"]));
-            output.watch(watch, fetch, |all, style| list(&all.projections, style))
+            context.show(&Path::of(["projections"]), watch, |all: &ProjectionList, style| list(&all.projections, style))
         }
         ProjectionsCommand::Reset { service } => {
             let name = clean(&service);
@@ -64,10 +63,7 @@ const COLUMNS: &[TableColumn] = &[
 ];
 
 fn list(projections: &[ProjectionSummary], style: &Style) -> String {
-    if projections.is_empty() {
-        return "No projections.\n".to_owned();
-    }
-    let mut text = table::render(COLUMNS, &projections.iter().map(row).collect::<Vec<_>>(), style);
+    let mut text = table::render_or("No projections.", COLUMNS, projections.iter().map(row), style);
     // A column would cut the errors.
     text.extend(projections.iter().filter_map(|projection| {
         let at = style.time(projection.last_error_at?);

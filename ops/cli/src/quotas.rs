@@ -116,9 +116,6 @@ const COLUMNS: &[TableColumn] = &[
 ];
 
 fn list(quotas: &[Quota], style: &Style) -> String {
-    if quotas.is_empty() {
-        return "No quotas.\n".to_owned();
-    }
     let row = |quota: &Quota| -> Vec<TableCell> {
         vec![
             clean(&quota.name).into(),
@@ -128,7 +125,7 @@ fn list(quotas: &[Quota], style: &Style) -> String {
             quota.stored_bytes.map(size).into(),
         ]
     };
-    table::render(COLUMNS, &quotas.iter().map(row).collect::<Vec<_>>(), style)
+    table::render_or("No quotas.", COLUMNS, quotas.iter().map(row), style)
 }
 
 #[cfg(test)]

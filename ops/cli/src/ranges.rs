@@ -106,7 +106,7 @@ fn describe(ranges: &[CheckedRange], style: &Style) -> String {
             check.to_owned().into(),
         ]
     };
-    let table = table::render(COLUMNS, &Vec::from_iter(ranges.iter().map(row)), style);
+    let table = table::render(COLUMNS, ranges.iter().map(row), style);
     let faults = ranges.iter().filter_map(|range| range.fault.as_deref());
     faults.fold(table, |text, fault| format!("{text}{}\n", clean(fault)))
 }

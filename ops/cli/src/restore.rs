@@ -183,7 +183,7 @@ fn refuse_future(as_of: Option<Millis>, now: Millis) -> Result<(), CliError> {
     Err(CliError::Usage(format!("`--as-of` is {as_of}, but it is only {now}; a date without an offset is in UTC")))
 }
 
-fn random() -> Result<u128, CliError> {
+pub(crate) fn random() -> Result<u128, CliError> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|error| CliError::Local(format!("cannot generate a random id: {error}")))?;
     Ok(u128::from_le_bytes(bytes))

@@ -3,7 +3,7 @@
 mod describe;
 mod list;
 
-use abide_api::{Invoked, ScheduleBody, ScheduleDetails, Schedules};
+use abide_api::{Invoked, ScheduleBody, ScheduleDetails};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 use serde_json::value::to_raw_value;
@@ -164,8 +164,7 @@ impl From<OverlapArg> for abide_api::Overlap {
 pub(crate) fn run(context: &CliContext, command: SchedulesCommand) -> Result<(), CliError> {
     match command {
         SchedulesCommand::List { page } => {
-            let fetch = || context.admin.get::<Schedules>(&page.of(Path::of(["schedules"])));
-            context.output.watch(page.watch.watch, fetch, |page, style| list::render(page, style))
+            context.show(&page.of(Path::of(["schedules"])), page.watch.watch, list::render)
         }
         SchedulesCommand::Describe { name } => show(context, &context.admin.get(&path(&name))?),
         SchedulesCommand::Create { name, target, rule, options, paused, replace } => {

@@ -9,7 +9,7 @@ use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::CliError;
 use crate::paging::WatchArgs;
-use crate::table::{TableCell, TableColumn, render};
+use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean, count, yes_no};
 
 #[derive(Subcommand)]
@@ -61,35 +61,19 @@ pub(crate) struct Configure {
 
 pub(crate) fn run(context: &CliContext, command: ServicesCommand) -> Result<(), CliError> {
     match command {
-        ServicesCommand::List { watch } => {
-            let fetch = || context.admin.get::<Services>(&Path::of(["services"]));
-            context.output.watch(watch.watch, fetch, |services, style| list(services, style))
-        }
-        ServicesCommand::Describe { name } => {
-            let service = context.admin.get::<Service>(&Path::of(["services", &name]))?;
-            context.output.result(&service, |style| describe(&service, style))
-        }
-        ServicesCommand::Configure(Configure {
-            name,
-            public,
-            idempotency_retention,
-            workflow_completion_retention,
-            journal_retention,
-            inactivity_timeout,
-            abort_timeout,
-            turns,
-            no_turns,
-        }) => {
+        ServicesCommand::List { watch } => context.show(&Path::of(["services"]), watch.watch, list),
+        ServicesCommand::Describe { name } => context.show(&Path::of(["services", &name]), None, describe),
+        ServicesCommand::Configure(args) => {
             let change = ServiceChange {
-                public,
-                idempotency_retention,
-                workflow_completion_retention,
-                journal_retention,
-                inactivity_timeout,
-                abort_timeout,
-                turns: turns.or_else(|| no_turns.then(Vec::new)),
+                public: args.public,
+                idempotency_retention: args.idempotency_retention,
+                workflow_completion_retention: args.workflow_completion_retention,
+                journal_retention: args.journal_retention,
+                inactivity_timeout: args.inactivity_timeout,
+                abort_timeout: args.abort_timeout,
+                turns: args.turns.or_else(|| args.no_turns.then(Vec::new)),
             };
-            let path = Path::of(["services", &name]);
+            let path = Path::of(["services", &args.name]);
             let service = context.admin.request_with::<Service>(&Method::PATCH, &path, &change)?;
             context.output.result(&service, |style| describe(&service, style))
         }
@@ -106,11 +90,7 @@ const LIST: &[TableColumn] = &[
 ];
 
 fn list(services: &Services, style: &Style) -> String {
-    if services.services.is_empty() {
-        return "No services yet.\n".to_owned();
-    }
-    let rows: Vec<_> = services.services.iter().map(row).collect();
-    render(LIST, &rows, style)
+    table::render_or("No services yet.", LIST, services.services.iter().map(row), style)
 }
 
 fn row(service: &Service) -> Vec<TableCell> {
@@ -140,7 +120,7 @@ fn describe(service: &Service, style: &Style) -> String {
     }
     let text = |text: &Option<String>| text.as_deref().map(clean);
     let limits = &service.limits;
-    for (title, value) in [
+    let facts = [
         ("public", Some(yes_no(service.public).to_owned())),
         ("version", text(&service.version)),
         ("deployment", Some(clean(&service.deployment_id))),
@@ -157,14 +137,10 @@ fn describe(service: &Service, style: &Style) -> String {
         ("turns", handler_names(service, |handler| handler.turn)),
         ("eager steps", handler_names(service, |handler| has_eager_steps(service, handler))),
         ("retries", policy(&service.retry_policy)),
-    ] {
-        if let Some(value) = value {
-            out.push_str(&format!("  {title:<20}{value}\n"));
-        }
-    }
+    ];
+    out += &table::facts(20, facts);
     out.push_str(&format!("\n{}\n", style.paint(Tone::Strong, &count(service.handlers.len() as u64, "handler"))));
-    let rows: Vec<_> = service.handlers.iter().map(handler).collect();
-    out.push_str(&render(HANDLERS, &rows, style));
+    out.push_str(&table::render(HANDLERS, service.handlers.iter().map(handler), style));
     out
 }
 

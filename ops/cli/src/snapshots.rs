@@ -296,10 +296,7 @@ fn list_made(made: &SnapshotsMade, style: &Style) -> String {
             size(snapshot.uploaded_bytes).into(),
         ]
     };
-    if made.snapshots.is_empty() {
-        return "No snapshot was saved.\n".to_owned();
-    }
-    table::render(MADE, &made.snapshots.iter().map(row).collect::<Vec<_>>(), style)
+    table::render_or("No snapshot was saved.", MADE, made.snapshots.iter().map(row), style)
 }
 
 const COLUMNS: &[TableColumn] = &[
@@ -314,11 +311,8 @@ const COLUMNS: &[TableColumn] = &[
 ];
 
 fn list(snapshots: &Snapshots, style: &Style) -> String {
-    if snapshots.snapshots.is_empty() {
-        return "There are no snapshots.\n".to_owned();
-    }
-    let rows: Vec<_> = snapshots.snapshots.iter().map(|snapshot| row(snapshot, style)).collect();
-    table::render(COLUMNS, &rows, style)
+    let rows = snapshots.snapshots.iter().map(|snapshot| row(snapshot, style));
+    table::render_or("There are no snapshots.", COLUMNS, rows, style)
 }
 
 fn row(snapshot: &Snapshot, style: &Style) -> Vec<TableCell> {

@@ -69,5 +69,5 @@ fn render(result: &RawTable, style: &Style) -> String {
     let rows = result.rows.iter().map(|row| {
         (0..titles.len()).map(|index| TableCell::from(row.get(index).and_then(|value| cell(value.get())))).collect()
     });
-    table::render(&columns.collect::<Vec<_>>(), &rows.collect::<Vec<_>>(), style)
+    table::render(&columns.collect::<Vec<_>>(), rows, style)
 }

@@ -154,9 +154,8 @@ impl ObjectArgs {
 pub(crate) fn run(context: &CliContext, command: StateCommand) -> Result<(), CliError> {
     match command {
         StateCommand::Keys { service, prefix, page } => {
-            let path = || page.of(Path::of(["services", &service, "keys"]).with("prefix", prefix.as_deref()));
-            let fetch = || context.admin.get::<Keys>(&path());
-            context.output.watch(page.watch.watch, fetch, |page, style| keys(page, style))
+            let path = page.of(Path::of(["services", &service, "keys"]).with("prefix", prefix.as_deref()));
+            context.show(&path, page.watch.watch, keys)
         }
         StateCommand::Get { object, moment } => {
             if let Some(state) = moment.read(context, &object, earlier::state)? {
@@ -172,9 +171,8 @@ pub(crate) fn run(context: &CliContext, command: StateCommand) -> Result<(), Cli
             if let Some(page) = moment.read(context, &object, read)? {
                 return context.output.result(&page, |style| entries(&page, style));
             }
-            let path = || Path::of(["services", &object.service, "state", &object.key, "entries", &field]);
-            let fetch = || context.admin.get::<CollectionPage>(&page.of(path().with("from", from.as_deref())));
-            context.output.watch(page.watch.watch, fetch, |page, style| entries(page, style))
+            let path = Path::of(["services", &object.service, "state", &object.key, "entries", &field]);
+            context.show(&page.of(path.with("from", from.as_deref())), page.watch.watch, entries)
         }
         StateCommand::SetEntry { entry, value } => {
             let set = vec![EntryValue { key: json_argument(&entry.entry_key)?, value: json_argument(&value)? }];
@@ -292,12 +290,8 @@ fn read(file: &str) -> Result<String, CliError> {
 const KEYS: &[TableColumn] = &[TableColumn::new("KEY").shrinks(20)];
 
 fn keys(page: &Keys, style: &Style) -> String {
-    let rest = rest(page.next.as_deref(), style);
-    if page.keys.is_empty() {
-        return format!("No keys have state.\n{rest}");
-    }
-    let rows: Vec<Vec<TableCell>> = page.keys.iter().map(|key| vec![clean(key).into()]).collect();
-    table::render(KEYS, &rows, style) + &rest
+    let rows = page.keys.iter().map(|key| vec![clean(key).into()]);
+    table::render_or("No keys have state.", KEYS, rows, style) + &rest(page.next.as_deref(), style)
 }
 
 const ENTRIES: &[TableColumn] = &[TableColumn::new("KEY").shrinks(20), TableColumn::new("VALUE").shrinks(20)];
@@ -307,23 +301,20 @@ fn entries(page: &CollectionPage, style: &Style) -> String {
         return format!("No entries here; the field is a {}.\n", page.collection.words());
     }
     let cells = page.entries.iter().map(|entry| [clean(&entry.key.to_string()), clean(entry.value.get())]);
-    let rows: Vec<Vec<TableCell>> = cells.map(|cells| cells.map(Into::into).into()).collect();
-    table::render(ENTRIES, &rows, style) + &rest(page.next.as_deref(), style)
+    let rows = cells.map(|cells| cells.map(Into::into).into());
+    table::render(ENTRIES, rows, style) + &rest(page.next.as_deref(), style)
 }
 
 const FIELDS: &[TableColumn] = &[TableColumn::new("FIELD").shrinks(12), TableColumn::new("VALUE").shrinks(20)];
 
 fn describe(object: &str, state: &State, style: &Style) -> String {
     let mut out = format!("{}\n", style.paint(Tone::Strong, object));
-    for (label, value) in [
+    let facts = [
         ("version", Some(clean(&state.version))),
         ("queued", Some(state.queued.to_string())),
         ("expires", state.expires_at.map(|at| style.time(at))),
-    ] {
-        if let Some(value) = value {
-            out.push_str(&format!("  {label:<9}{value}\n"));
-        }
-    }
+    ];
+    out += &table::facts(9, facts);
     let fields = state.fields.iter().map(|(name, value)| match state.collections.get(name) {
         Some(collection) => (name, format!("{}, {}", collection.words(), size(collection.bytes))),
         None => (name, value.get().to_owned()),
@@ -335,7 +326,7 @@ fn describe(object: &str, state: &State, style: &Style) -> String {
         return out + "It has no state.\n";
     }
     out.push('\n');
-    out.push_str(&table::render(FIELDS, &rows, style));
+    out.push_str(&table::render(FIELDS, rows, style));
     if !state.collections.is_empty() {
         out.push_str(&style.paint(Tone::Faint, "`abide state entries SERVICE KEY FIELD` lists the entries."));
         out.push('\n');

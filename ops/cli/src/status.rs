@@ -12,6 +12,7 @@ use crate::api::{ParsedResponse, Path};
 use crate::context::CliContext;
 use crate::error::{CliError, Exit};
 use crate::invocations::tone;
+use crate::table;
 use crate::text::{Style, Tone, clean, count};
 
 /// The maximum number of troubles printed. The web UI and the lists show all.
@@ -112,16 +113,13 @@ fn render(report: &StatusReport, style: &Style) -> String {
         (true, false) => ("healthy", Tone::Good),
     };
     let mut out = format!("{} is {}\n", clean(&report.address), style.paint(tone, word));
-    for (label, value) in [
+    let facts = [
         ("version", Some(clean(&report.version))),
         ("ingress", Some(clean(&report.ingress))),
         ("services", report.services.map(|services| services.to_string())),
         ("invocations", report.invocations.as_ref().map(|counts| unfinished(counts, is_complete, style))),
-    ] {
-        if let Some(value) = value {
-            out.push_str(&format!("  {label:<13}{value}\n"));
-        }
-    }
+    ];
+    out += &table::facts(13, facts);
     match now {
         Some(now) if !now.problems.is_empty() => out.push_str(&problems(now, style)),
         Some(now) if report.healthy => out.push_str(&troubles(now, style)),
@@ -155,11 +153,6 @@ fn problems(now: &Now, style: &Style) -> String {
 
 /// Renders the name and the cause, and below them the extent and the action.
 fn render_problem(row: &ProblemRow, now: &Now, style: &Style) -> String {
-    let (mark, tone) = match row.severity {
-        Severity::Bad => ("!", Tone::Bad),
-        Severity::Warning => ("!", Tone::Warning),
-        Severity::Note => ("-", Tone::Calm),
-    };
     let name = clean(&row.name);
     let sentence = match &row.why {
         Some(_) if row.kind == ProblemKind::Deadlock => format!("Deadlock: {}", clean(&row.cause)),
@@ -182,7 +175,7 @@ fn render_problem(row: &ProblemRow, now: &Now, style: &Style) -> String {
         row.action.clone(),
     ];
     let details = clean(&details.into_iter().flatten().collect::<Vec<_>>().join("; "));
-    let line = format!("{} {sentence}\n", style.paint(tone, mark));
+    let line = format!("{} {sentence}\n", style.mark(row.severity));
     if details.is_empty() { line } else { format!("{line}  {}\n", style.paint(Tone::Faint, &details)) }
 }
 

@@ -1,7 +1,7 @@
 //! Direct access to the snapshot store, without a node.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use abide_model::id::Millis;
 use abide_restore::RestoreError;
@@ -49,8 +49,7 @@ pub(crate) fn wait_for<T>(work: impl Future<Output = Result<T, CliError>>) -> Re
 }
 
 pub(crate) fn now() -> Millis {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Millis(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    SystemTime::now().into()
 }
 
 impl From<StoreError> for CliError {

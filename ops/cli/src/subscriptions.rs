@@ -69,8 +69,9 @@ pub(crate) fn run(context: &CliContext, command: SubscriptionsCommand) -> Result
     let order = |id: &str, order: &str| Path::of(["subscriptions", id, order]);
     let subscription = match command {
         SubscriptionsCommand::List(WatchArgs { watch }) => {
-            let fetch = || admin.get::<KafkaSubscriptions>(&Path::of(["subscriptions"]));
-            return output.watch(watch, fetch, |all, style| list(&all.subscriptions, style));
+            return context.show(&Path::of(["subscriptions"]), watch, |all: &KafkaSubscriptions, style| {
+                list(&all.subscriptions, style)
+            });
         }
         SubscriptionsCommand::Delete { id } => {
             output.confirm(&format!("Delete {}?", clean(&id)))?;
@@ -109,14 +110,11 @@ const PARTITION_COLUMNS: &[TableColumn] = &[
 ];
 
 fn list(subscriptions: &[KafkaSubscription], style: &Style) -> String {
-    if subscriptions.is_empty() {
-        return "No subscriptions.\n".to_owned();
-    }
     let row = |it: &KafkaSubscription| {
         let lag = it.lag.to_string();
         vec![clean(&it.id).into(), clean(&it.source).into(), clean(&it.sink).into(), status(it.status), lag.into()]
     };
-    let mut text = table::render(COLUMNS, &subscriptions.iter().map(row).collect::<Vec<_>>(), style);
+    let mut text = table::render_or("No subscriptions.", COLUMNS, subscriptions.iter().map(row), style);
     // A column would cut the errors.
     text.extend(subscriptions.iter().filter_map(|subscription| {
         let at = style.time(subscription.last_error_at?);
@@ -136,7 +134,7 @@ fn describe(subscription: &KafkaSubscription, style: &Style) -> String {
     if !subscription.options.is_empty() {
         text += &format!("\nOptions:\n{}", property_lines(&subscription.options));
     }
-    text + "\n" + &table::render(PARTITION_COLUMNS, &rows.collect::<Vec<_>>(), style)
+    text + "\n" + &table::render(PARTITION_COLUMNS, rows, style)
 }
 
 fn status(status: SubscriptionStatus) -> TableCell {

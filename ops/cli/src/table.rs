@@ -12,6 +12,8 @@ use crate::text::{Style, Tone, shorten};
 /// Spaces between columns.
 const GAP: usize = 2;
 
+type TableRow = Vec<TableCell>;
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TableColumn<'a> {
     title: &'a str,
@@ -79,8 +81,9 @@ impl From<Option<String>> for TableCell {
 
 /// Renders a table. Each row must have one field per column. Optional columns that are empty in all
 /// rows are omitted.
-pub(crate) fn render(columns: &[TableColumn<'_>], rows: &[Vec<TableCell>], style: &Style) -> String {
-    let shown = fit(columns, rows, style.width);
+pub(crate) fn render(columns: &[TableColumn<'_>], rows: impl IntoIterator<Item = TableRow>, style: &Style) -> String {
+    let rows = Vec::from_iter(rows);
+    let shown = fit(columns, &rows, style.width);
     let mut table = Table::new();
     table.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled).force_no_tty();
     if style.colors {
@@ -117,6 +120,22 @@ pub(crate) fn render(columns: &[TableColumn<'_>], rows: &[Vec<TableCell>], style
     out
 }
 
+/// Renders the table, or the sentence `empty` if it has no rows.
+pub(crate) fn render_or(
+    empty: &str,
+    columns: &[TableColumn<'_>],
+    rows: impl ExactSizeIterator<Item = TableRow>,
+    style: &Style,
+) -> String {
+    if rows.len() == 0 { format!("{empty}\n") } else { render(columns, rows, style) }
+}
+
+/// Renders an indented line for each label that has a value. Labels are padded to `width` columns.
+pub(crate) fn facts<'a>(width: usize, facts: impl IntoIterator<Item = (&'a str, Option<String>)>) -> String {
+    let present = facts.into_iter().filter_map(|(label, value)| Some((label, value.filter(|it| !it.is_empty())?)));
+    present.map(|(label, value)| format!("  {label:<width$}{value}\n")).collect()
+}
+
 fn toned(cell: Cell, tone: Tone) -> Cell {
     match tone {
         Tone::Good => cell.fg(Color::DarkGreen),
@@ -129,7 +148,7 @@ fn toned(cell: Cell, tone: Tone) -> Cell {
 }
 
 /// Returns the index and width of each column to show.
-fn fit(columns: &[TableColumn<'_>], rows: &[Vec<TableCell>], width: Option<usize>) -> Vec<(usize, usize)> {
+fn fit(columns: &[TableColumn<'_>], rows: &[TableRow], width: Option<usize>) -> Vec<(usize, usize)> {
     let mut shown: Vec<(usize, usize)> = Vec::new();
     for (index, column) in columns.iter().enumerate() {
         let content = rows.iter().map(|row| row[index].text.width()).max().unwrap_or(0);
@@ -181,7 +200,7 @@ mod tests {
     }
 
     fn at(width: Option<usize>) -> String {
-        render(COLUMNS, &rows(), &Style { width, colors: false, absolute: false, now: SystemTime::UNIX_EPOCH })
+        render(COLUMNS, rows(), &Style { width, colors: false, absolute: false, now: SystemTime::UNIX_EPOCH })
     }
 
     #[test]
@@ -215,8 +234,8 @@ mod tests {
     fn colours_follow_the_style() {
         let style = Style { width: None, colors: true, absolute: false, now: SystemTime::UNIX_EPOCH };
         let rows = vec![vec![TableCell::toned("paused", Tone::Bad)]];
-        assert!(render(&[TableColumn::new("S")], &rows, &style).contains("\u{1b}["));
+        assert!(render(&[TableColumn::new("S")], rows.clone(), &style).contains("\u{1b}["));
         let plain = Style { colors: false, ..style };
-        assert_eq!(render(&[TableColumn::new("S")], &rows, &plain), "S\npaused\n");
+        assert_eq!(render(&[TableColumn::new("S")], rows, &plain), "S\npaused\n");
     }
 }

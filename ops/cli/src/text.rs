@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use abide_api::{Failure, Time, Why, WhyLink, span};
+use abide_api::{Failure, Severity, Time, Why, WhyLink, span};
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +45,15 @@ impl Style {
             Tone::Strong => "1",
         };
         format!("\u{1b}[{code}m{text}\u{1b}[0m")
+    }
+
+    /// Returns the sign that begins the line of a problem.
+    pub(crate) fn mark(&self, severity: Severity) -> String {
+        match severity {
+            Severity::Bad => self.paint(Tone::Bad, "!"),
+            Severity::Warning => self.paint(Tone::Warning, "!"),
+            Severity::Note => self.paint(Tone::Calm, "-"),
+        }
     }
 
     /// Formats a time as `3m ago`, `in 5s` or a date.

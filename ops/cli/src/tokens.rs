@@ -104,10 +104,7 @@ const COLUMNS: &[TableColumn<'_>] = &[
 ];
 
 fn list(tokens: &[TokenDetails], style: &Style) -> String {
-    if tokens.is_empty() {
-        return "There are no tokens.\n".to_owned();
-    }
-    table::render(COLUMNS, &tokens.iter().map(|token| row(token, style)).collect::<Vec<_>>(), style)
+    table::render_or("There are no tokens.", COLUMNS, tokens.iter().map(|token| row(token, style)), style)
 }
 
 fn row(token: &TokenDetails, style: &Style) -> Vec<TableCell> {

@@ -58,8 +58,8 @@ pub(crate) fn parts(transaction: &TransactionSummary, style: &Style) -> String {
     let is_whole = transaction.parts.first().is_some_and(|part| part.invocation_id == transaction.id);
     let extent = if is_whole { "parts" } else { "remaining parts" };
     let title = format!("{extent} of transaction {}, in running order", clean(&transaction.id));
-    let rows: Vec<_> = transaction.parts.iter().map(row).collect();
-    format!("\n{}\n{}", style.paint(Tone::Strong, &title), table::render(PARTS, &rows, style))
+    let rows = transaction.parts.iter().map(row);
+    format!("\n{}\n{}", style.paint(Tone::Strong, &title), table::render(PARTS, rows, style))
 }
 
 pub(crate) fn risks_document(risks: &TransactionRisks) -> Value {

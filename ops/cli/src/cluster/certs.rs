@@ -95,7 +95,7 @@ fn host(text: &str) -> Result<String, String> {
 ///
 /// # Errors
 /// Fails if a file already exists or cannot be written.
-pub(super) fn run(output: &Console, args: &CertsArgs) -> Result<(), CliError> {
+pub(crate) fn run(output: &Console, args: &CertsArgs) -> Result<(), CliError> {
     let ((Some(CertsCommand::Create(order)), _) | (None, Some(order))) = (&args.command, &args.create) else {
         return Err(CliError::Usage("name a folder for the certificates with --dir".to_owned()));
     };

@@ -81,5 +81,5 @@ fn list(settings: &[Setting], style: &Style) -> String {
             clean(&setting.what).into(),
         ]
     };
-    table::render(COLUMNS, &settings.iter().map(row).collect::<Vec<_>>(), style)
+    table::render(COLUMNS, settings.iter().map(row), style)
 }

@@ -57,8 +57,7 @@ const COLUMNS: &[TableColumn] = &[
 ];
 
 fn render(answer: &Hashes, style: &Style) -> String {
-    let rows: Vec<Vec<TableCell>> = answer.partitions.iter().map(row).collect();
-    table::render(COLUMNS, &rows, style)
+    table::render(COLUMNS, answer.partitions.iter().map(row), style)
 }
 
 fn row(of: &PartitionHashes) -> Vec<TableCell> {

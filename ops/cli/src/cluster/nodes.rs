@@ -199,11 +199,8 @@ const COLUMNS: &[TableColumn] = &[
 ];
 
 pub(super) fn list(nodes: &[Node], style: &Style) -> String {
-    if nodes.is_empty() {
-        return "No nodes are known.\n".to_owned();
-    }
-    let rows: Vec<_> = nodes.iter().map(|node| row(node, style)).collect();
-    table::render(COLUMNS, &rows, style)
+    let rows = nodes.iter().map(|node| row(node, style));
+    table::render_or("No nodes are known.", COLUMNS, rows, style)
 }
 
 fn row(node: &Node, style: &Style) -> Vec<TableCell> {

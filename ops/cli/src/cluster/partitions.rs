@@ -61,11 +61,8 @@ const COLUMNS: &[TableColumn] = &[
 ];
 
 pub(super) fn list(partitions: &[Partition], style: &Style) -> String {
-    if partitions.is_empty() {
-        return "No partitions are known.\n".to_owned();
-    }
-    let rows: Vec<_> = partitions.iter().map(|partition| row(partition, style)).collect();
-    table::render(COLUMNS, &rows, style)
+    let rows = partitions.iter().map(|partition| row(partition, style));
+    table::render_or("No partitions are known.", COLUMNS, rows, style)
 }
 
 fn row(partition: &Partition, style: &Style) -> Vec<TableCell> {
@@ -140,7 +137,7 @@ fn describe(partition: &Partition, style: &Style) -> String {
         Some(time) => format!("{leader}, for {time}"),
         None => leader,
     });
-    for (label, value) in [
+    let facts = [
         ("leader", Some(leader.unwrap_or_else(|| style.paint(Tone::Bad, "none")))),
         ("pinned to", partition.pinned.as_deref().map(clean)),
         ("term", partition.term.map(|term| term.to_string())),
@@ -149,13 +146,10 @@ fn describe(partition: &Partition, style: &Style) -> String {
         ("log", partition.size.log_entries.map(|entries| format!("{entries} entries"))),
         ("saved", partition.size.snapshot_bytes.map(size)),
         ("last snapshot", partition.last_snapshot.map(|at| style.time(at))),
-    ] {
-        if let Some(value) = value.filter(|value| !value.is_empty()) {
-            out.push_str(&format!("  {label:<14}{value}\n"));
-        }
-    }
-    let rows: Vec<_> = partition.replicas.iter().map(|replica| replica_row(partition, replica)).collect();
-    out.push_str(&table::render(REPLICAS, &rows, style));
+    ];
+    out += &table::facts(14, facts);
+    let rows = partition.replicas.iter().map(|replica| replica_row(partition, replica));
+    out.push_str(&table::render(REPLICAS, rows, style));
     out
 }
 

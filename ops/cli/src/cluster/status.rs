@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use std::time::Duration;
 
-use abide_api::{Backups, Cluster, ContinuousBackup, Node, NodeState, Partition, Problem, Severity, span};
+use abide_api::{Backups, Cluster, ContinuousBackup, Node, NodeState, Partition, Problem, span};
 use abide_model::hold::is_copy_id;
 
 use super::nodes;
@@ -101,14 +101,5 @@ fn problems(problems: &[Problem], style: &Style) -> String {
     if problems.is_empty() {
         return format!("{}\n", style.paint(Tone::Good, "No problems right now."));
     }
-    let mut out = String::new();
-    for problem in problems {
-        let (mark, tone) = match problem.severity {
-            Severity::Bad => ("!", Tone::Bad),
-            Severity::Warning => ("!", Tone::Warning),
-            Severity::Note => ("-", Tone::Calm),
-        };
-        out.push_str(&format!("{} {}\n", style.paint(tone, mark), clean(&problem.text)));
-    }
-    out
+    problems.iter().map(|problem| format!("{} {}\n", style.mark(problem.severity), clean(&problem.text))).collect()
 }

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use abide_api::{Invocations, Keys, Settings};
+use abide_api::{Keys, Settings};
 use abide_model::limits::{BODY_BYTES_MAX, KEY_BYTES_MAX};
 use abide_model::protocol::scope::SCOPE_BYTES_MAX;
 use abide_model::setting::STATE_BYTES;
@@ -16,6 +16,7 @@ use super::switch::Catalog;
 use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::CliError;
+use crate::invocations::matching;
 use crate::text::{Style, clean, count};
 
 /// The bytes that a scope adds to a key at most, with its brackets.
@@ -110,24 +111,14 @@ fn check_states(restate: &Restate, context: &CliContext) -> Result<(), CliError>
 
 /// The import could not merge two histories of one key.
 fn check_unused(service: &str, context: &CliContext) -> Result<(), CliError> {
-    let mut is_used = match context.admin.get::<Keys>(&Path::of(["services", service, "keys"])) {
+    let has_keys = match context.admin.get::<Keys>(&Path::of(["services", service, "keys"])) {
         Err(CliError::Answered { status: 404, .. }) => return Ok(()),
         // A service without keys has no such list.
         Err(CliError::Answered { status: 400, .. }) => false,
         keys => !keys?.keys.is_empty(),
     };
     let filter = format!("service={service}");
-    let mut after = None;
-    while !is_used {
-        let path = Path::of(["invocations"]).with("filter", Some(&filter)).with("after", after);
-        let page = context.admin.get::<Invocations>(&path)?.read();
-        is_used = !page.invocations.is_empty();
-        after = page.next;
-        if after.is_none() {
-            break;
-        }
-    }
-    if is_used {
+    if has_keys || matching(context, &filter, None).next().transpose()?.is_some() {
         let text = format!("Abide already has state or invocations of `{service}`; import into a cluster without them");
         return Err(CliError::Local(clean(&text)));
     }

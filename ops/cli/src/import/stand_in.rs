@@ -111,9 +111,7 @@ impl StandInState {
 /// Returns the secret of an earlier run, or a new one.
 fn secret(catalog: &Catalog, advertised: &str) -> Result<String, CliError> {
     let Some(registered) = catalog.stand_in_uri() else {
-        let mut bytes = [0; 16];
-        getrandom::fill(&mut bytes).map_err(|error| CliError::Local(format!("no random numbers: {error}")))?;
-        return Ok(format!("{:032x}", u128::from_be_bytes(bytes)));
+        return Ok(format!("{:032x}", crate::restore::random()?));
     };
     let mut segments = registered.trim_end_matches('/').rsplitn(3, '/').skip(1);
     match (segments.next(), segments.next()) {

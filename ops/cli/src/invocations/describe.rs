@@ -27,11 +27,7 @@ pub(super) fn render(invocation: &InvocationDetails, style: &Style) -> String {
 
 fn head(invocation: &InvocationDetails, style: &Style) -> String {
     let mut out = format!("{}\n", style.paint(Tone::Strong, &clean(&invocation.id)));
-    let mut line = |label: &str, value: Option<String>| {
-        if let Some(value) = value.filter(|value| !value.is_empty()) {
-            out.push_str(&format!("  {label:<17}{value}\n"));
-        }
-    };
+    let mut line = |label: &str, value| out += &table::facts(17, [(label, value)]);
     let text = |text: &Option<String>| text.as_deref().map(clean);
     let bad = |text: String| style.paint(Tone::Bad, &text);
     let (word, tone) = status(invocation);
@@ -108,8 +104,8 @@ fn attempts(invocation: &InvocationDetails, style: &Style) -> String {
     if total > shown {
         title.push_str(&format!(", the last {shown} of them"));
     }
-    let rows: Vec<_> = attempts.iter().map(|attempt| row_of_attempt(attempt, style)).collect();
-    format!("\n{}\n{}", style.paint(Tone::Strong, &title), table::render(ATTEMPTS, &rows, style))
+    let rows = attempts.iter().map(|attempt| row_of_attempt(attempt, style));
+    format!("\n{}\n{}", style.paint(Tone::Strong, &title), table::render(ATTEMPTS, rows, style))
 }
 
 fn row_of_attempt(attempt: &Attempt, style: &Style) -> Vec<TableCell> {
@@ -147,8 +143,8 @@ fn journal(invocation: &InvocationDetails, style: &Style) -> String {
     if total > shown {
         title.push_str(&format!(", the first {shown}"));
     }
-    let rows: Vec<_> = entries.iter().map(|entry| row_of_entry(entry, style)).collect();
-    format!("\n{}\n{}", style.paint(Tone::Strong, &title), table::render(JOURNAL, &rows, style))
+    let rows = entries.iter().map(|entry| row_of_entry(entry, style));
+    format!("\n{}\n{}", style.paint(Tone::Strong, &title), table::render(JOURNAL, rows, style))
 }
 
 fn row_of_entry(entry: &JournalEntry, style: &Style) -> Vec<TableCell> {

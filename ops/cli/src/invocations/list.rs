@@ -30,8 +30,8 @@ pub(super) fn render(page: &Invocations, chosen: &[&'static Kind], style: &Style
         return format!("No invocations match.\n{rest}");
     }
     if chosen.is_empty() {
-        let rows: Vec<_> = page.invocations.iter().map(|invocation| row(invocation, style)).collect();
-        return table::render(COLUMNS, &rows, style) + &rest;
+        let rows = page.invocations.iter().map(|invocation| row(invocation, style));
+        return table::render(COLUMNS, rows, style) + &rest;
     }
     let titles: Vec<_> = chosen.iter().map(|column| column.name.to_uppercase()).collect();
     let columns: Vec<_> =
@@ -41,7 +41,7 @@ pub(super) fn render(page: &Invocations, chosen: &[&'static Kind], style: &Style
         let facts = chosen.iter().map(|column| column.of(invocation).map(|of| fact(&of, style)).into());
         [clean(&invocation.id).into(), TableCell::toned(status, tone)].into_iter().chain(facts).collect()
     });
-    table::render(&columns, &rows.collect::<Vec<_>>(), style) + &rest
+    table::render(&columns, rows, style) + &rest
 }
 
 pub(super) fn total(matches: &Matches) -> String {

@@ -234,25 +234,22 @@ fn sample_table(sample: &Invocations, matched: usize, style: &Style) -> String {
     let rows: Vec<_> = sample.invocations.iter().map(|invocation| list::row(invocation, &style)).collect();
     let left = matched.saturating_sub(rows.len());
     let end = if left > 0 { format!("… and {left} more\n") } else { String::new() };
-    table::render(list::COLUMNS, &rows, &style) + &end
+    table::render(list::COLUMNS, rows, &style) + &end
 }
 
 /// Collects up to `most` ids from the list of invocations, which is slower than a dry run.
 fn list_ids(context: &CliContext, verb: InvocationOrder, filter: &str, most: usize) -> Result<Vec<String>, CliError> {
     let completed = verb.is_for_completed();
     let mut ids = BTreeSet::new();
-    let mut after = None;
-    loop {
-        let path =
-            Path::of(["invocations"]).with("filter", Some(filter)).with("limit", Some(STEP)).with("after", after);
-        let page = context.admin.get::<Invocations>(&path)?.read();
-        let eligible = page.invocations.into_iter().filter(|found| (found.status == Status::Completed) == completed);
-        ids.extend(eligible.map(|found| found.id).take(most - ids.len()));
-        after = page.next;
-        if after.is_none() || ids.len() == most {
-            return Ok(ids.into_iter().collect());
+    let mut all = super::matching(context, filter, Some(STEP));
+    while ids.len() < most
+        && let Some(found) = all.next().transpose()?
+    {
+        if (found.status == Status::Completed) == completed {
+            ids.insert(found.id);
         }
     }
+    Ok(ids.into_iter().collect())
 }
 
 fn send_in_batches(

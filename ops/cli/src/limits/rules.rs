@@ -43,9 +43,6 @@ pub(super) fn unset(context: &CliContext, pattern: &str) -> Result<(), CliError>
 }
 
 fn render(rules: &[Rule], style: &Style) -> String {
-    if rules.is_empty() {
-        return "There are no rules.\n".to_owned();
-    }
     let row = |rule: &Rule| -> Vec<TableCell> {
         let allows = match rule.limits.concurrency {
             _ if rule.disabled => "disabled".to_owned(),
@@ -54,5 +51,5 @@ fn render(rules: &[Rule], style: &Style) -> String {
         };
         vec![clean(&rule.pattern).into(), allows.into(), rule.description.as_deref().map(clean).into()]
     };
-    table::render(COLUMNS, &rules.iter().map(row).collect::<Vec<_>>(), style)
+    table::render_or("There are no rules.", COLUMNS, rules.iter().map(row), style)
 }

@@ -268,8 +268,7 @@ pub(super) fn describe(report: &Report, args: &Args, now: Millis, style: &Style)
             restored.id.to_string().into(),
         ]
     };
-    let rows: Vec<_> = report.partitions.iter().map(row).collect();
-    let mut out = table::render(COLUMNS, &rows, style);
+    let mut out = table::render(COLUMNS, report.partitions.iter().map(row), style);
     let mut line = |text: String| out.push_str(&format!("{text}\n"));
     line(String::new());
     report.replayed.iter().flat_map(|replayed| describe_replay(replayed, args.as_of, style)).for_each(&mut line);

@@ -5,16 +5,13 @@ use serde_json::value::RawValue;
 
 use super::list::{target, tone, when};
 use crate::output::lay_out;
+use crate::table;
 use crate::text::{Style, Tone, clean, count};
 
 pub(super) fn render(details: &ScheduleDetails, style: &Style) -> String {
     let schedule = &details.schedule;
     let mut out = format!("{}\n", style.paint(Tone::Strong, &clean(&schedule.name)));
-    let mut line = |label: &str, value: Option<String>| {
-        if let Some(value) = value.filter(|value| !value.is_empty()) {
-            out.push_str(&format!("  {label:<18}{value}\n"));
-        }
-    };
+    let mut line = |label: &str, value| out += &table::facts(18, [(label, value)]);
     let time = |at: Option<Time>| at.map(|at| style.time(at));
     let bad = |fault: &Option<String>| fault.as_ref().map(|fault| style.paint(Tone::Bad, &clean(fault)));
     let headers: Vec<_> = details.headers.iter().map(|(name, value)| format!("{name}={value}")).collect();

@@ -21,12 +21,8 @@ const COLUMNS: &[TableColumn] = &[
 ];
 
 pub(super) fn render(page: &Schedules, style: &Style) -> String {
-    let rest = rest(page.next.as_deref(), style);
-    if page.schedules.is_empty() {
-        return format!("There are no schedules.\n{rest}");
-    }
-    let rows: Vec<_> = page.schedules.iter().map(|schedule| row(schedule, style)).collect();
-    table::render(COLUMNS, &rows, style) + &rest
+    let rows = page.schedules.iter().map(|schedule| row(schedule, style));
+    table::render_or("There are no schedules.", COLUMNS, rows, style) + &rest(page.next.as_deref(), style)
 }
 
 fn row(schedule: &Schedule, style: &Style) -> Vec<TableCell> {

@@ -1,12 +1,12 @@
 //! Builds the documents of `abide state get` and `abide state entries` from the backup.
 
 use abide::__private::{decode_entry_key, encode_entry_key};
-use abide_api::{CollectionEntry, CollectionPage, State, Time};
+use abide_api::{CollectionEntry, CollectionPage, State};
 use abide_model::id::{Millis, ObjectId};
 use abide_model::image::StateImage;
 use abide_model::view::RawView;
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 
 use super::ObjectArgs;
@@ -61,22 +61,7 @@ impl MomentArgs {
 
 pub(super) fn state(view: &dyn RawView, object: ObjectId) -> Result<State, CliError> {
     let stored = abide_inspect::object_state(view, &object)?;
-    let mut state = State {
-        service: object.service,
-        key: object.key,
-        version: format!("{}.{}", stored.version.version, stored.version.writer),
-        collections: stored.collections,
-        expires_at: stored.expires_at.map(Time),
-        queued: stored.queued,
-        ..State::default()
-    };
-    for (name, value) in stored.fields {
-        match serde_json::from_slice(&value) {
-            Ok(json) => drop(state.fields.insert(name, json)),
-            Err(_) => drop(state.binary.insert(name, STANDARD.encode(&value))),
-        }
-    }
-    Ok(state)
+    Ok(abide_admin::state_document(object, stored))
 }
 
 /// Returns a page that starts at the JSON key `from`, or after the cursor of `page`.

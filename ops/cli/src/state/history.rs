@@ -124,10 +124,7 @@ impl PastObserver for HistoryPrinter<'_> {
 impl HistoryPrinter<'_> {
     fn print(&self, line: &HistoryLine) -> Result<(), CliError> {
         self.bar.clear();
-        if self.output.is_json() {
-            return self.output.line(line);
-        }
-        let text = match line {
+        let text = || match line {
             HistoryLine::Change(change) => {
                 let causes = Vec::from_iter(change.causes.iter().map(describe_cause)).join(", then ");
                 format!("{}  {causes}  {}", date(change.time), change.differences)
@@ -137,7 +134,7 @@ impl HistoryPrinter<'_> {
                 format!("The changes before an erasure are omitted; `--undo-erasure {id}` shows them.")
             }
         };
-        self.output.write(&format!("{}\n", clean(&text)))
+        self.output.item(line, || clean(&text()) + "\n")
     }
 }
 

@@ -40,11 +40,8 @@ pub(super) fn run(context: &CliContext, service: &str) -> Result<(), CliError> {
         totals.current += page.current;
         totals.skipped += page.skipped.len();
         for skipped in &page.skipped {
-            if context.output.is_json() {
-                context.output.line(skipped)?;
-            } else {
-                context.output.write(&format!("skipped {}: {}\n", clean(&skipped.key), clean(&skipped.reason)))?;
-            }
+            let text = || format!("skipped {}: {}\n", clean(&skipped.key), clean(&skipped.reason));
+            context.output.item(skipped, text)?;
         }
         after = page.next;
         if after.is_none() {
@@ -55,11 +52,7 @@ pub(super) fn run(context: &CliContext, service: &str) -> Result<(), CliError> {
             reported = Instant::now();
         }
     }
-    if context.output.is_json() {
-        context.output.line(&totals)?;
-    } else {
-        context.output.write(&format!("{}\n", totals.text()))?;
-    }
+    context.output.item(&totals, || format!("{}\n", totals.text()))?;
     match totals.skipped {
         0 => Ok(()),
         failed => {
