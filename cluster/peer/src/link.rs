@@ -24,7 +24,7 @@ use crate::{
     pool::PeerPool,
     queue::FrameQueue,
     refusal::{Agreement, Refusal},
-    service::LinkEvents,
+    service::PeerHandler,
     settings::PeerSettings,
     wire::Wire,
 };
@@ -120,7 +120,7 @@ impl PeerLink {
 }
 
 /// Runs until the node stops. The task outlives the peer's membership, so that events stay ordered if the peer returns.
-pub(crate) async fn run(slot: Arc<PeerLink>, context: Arc<PeerContext>, events: Arc<dyn LinkEvents>) {
+pub(crate) async fn run(slot: Arc<PeerLink>, context: Arc<PeerContext>, events: Arc<dyn PeerHandler>) {
     let mut target = slot.target.subscribe();
     let timing = context.settings.timing;
     let mut backoff = Backoff::new(timing.backoff_min, timing.backoff_max);
@@ -165,7 +165,7 @@ pub(crate) async fn run(slot: Arc<PeerLink>, context: Arc<PeerContext>, events: 
 }
 
 /// Runs one connection and returns its lifetime.
-async fn session(slot: &Arc<PeerLink>, context: &Arc<PeerContext>, events: &dyn LinkEvents, addr: &str) -> Duration {
+async fn session(slot: &Arc<PeerLink>, context: &Arc<PeerContext>, events: &dyn PeerHandler, addr: &str) -> Duration {
     let link = slot.links.fetch_add(1, Ordering::Relaxed) + 1;
     let connection = match connect(context, addr, Some(slot.node), link).await {
         Ok(connection) => connection,
@@ -188,7 +188,7 @@ async fn session(slot: &Arc<PeerLink>, context: &Arc<PeerContext>, events: &dyn 
 }
 
 /// Sends frames until the connection closes, and returns the reason.
-async fn carry(slot: &Arc<PeerLink>, events: &dyn LinkEvents, addr: &str, connection: &OutboundConnection) -> String {
+async fn carry(slot: &Arc<PeerLink>, events: &dyn PeerHandler, addr: &str, connection: &OutboundConnection) -> String {
     let OutboundConnection { wire, peer, encrypted, over, .. } = connection;
     slot.metrics.connects_ok.increment(1);
     slot.set_state(Some((peer.clone(), *encrypted)), None);
@@ -240,11 +240,11 @@ fn failed(slot: &PeerLink, context: &PeerContext, addr: &str, error: &DialError)
 /// Marks the peer as connected, and reports the disconnect when dropped.
 struct ConnectedGuard<'a> {
     slot: &'a PeerLink,
-    events: &'a dyn LinkEvents,
+    events: &'a dyn PeerHandler,
 }
 
 impl<'a> ConnectedGuard<'a> {
-    fn new(slot: &'a PeerLink, events: &'a dyn LinkEvents) -> Self {
+    fn new(slot: &'a PeerLink, events: &'a dyn PeerHandler) -> Self {
         slot.metrics.connected.set(1.0);
         events.connected(slot.node);
         Self { slot, events }

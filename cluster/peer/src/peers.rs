@@ -24,7 +24,7 @@ use crate::{
     listen,
     outbound::connect,
     parts::{Pieces, TooLarge},
-    service::{LinkEvents, PeerHandler},
+    service::PeerHandler,
     settings::{PeerSettings, TlsMode},
     tls::TlsStore,
 };
@@ -41,7 +41,7 @@ struct PeersInner {
     context: Arc<PeerContext>,
     runtime: Handle,
     /// Cleared on stop, because the service may hold a handle to the transport.
-    events: Mutex<Option<Arc<dyn LinkEvents>>>,
+    events: Mutex<Option<Arc<dyn PeerHandler>>>,
     roster: Mutex<Roster>,
     /// The current peers, outside the roster so that senders do not contend for its lock.
     slots: RwLock<HashMap<NodeId, Arc<PeerLink>>>,

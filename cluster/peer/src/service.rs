@@ -43,7 +43,9 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// copy any that are kept.
     fn received(&self, from: NodeId, frames: Vec<Bytes>);
 
-    fn handle_request(&self, from: PeerCaller, request: Bytes) -> impl Future<Output = Result<Bytes, Declined>> + Send;
+    fn handle_request(&self, from: PeerCaller, request: Bytes) -> impl Future<Output = Result<Bytes, Declined>> + Send
+    where
+        Self: Sized;
 
     /// Handles a large transfer with backpressure. An early response stops the sender.
     fn streamed(
@@ -51,7 +53,9 @@ pub trait PeerHandler: Send + Sync + 'static {
         from: PeerCaller,
         header: Bytes,
         parts: PartStream,
-    ) -> impl Future<Output = Result<Bytes, Declined>> + Send;
+    ) -> impl Future<Output = Result<Bytes, Declined>> + Send
+    where
+        Self: Sized;
 
     /// Frames and requests can be sent to the node from now on. Must not block.
     fn connected(&self, node: NodeId);
@@ -73,31 +77,5 @@ pub trait PeerHandler: Send + Sync + 'static {
     /// block.
     fn refused(&self, from: &PeerIdentity, remote: SocketAddr, meant: Option<NodeId>, refusal: Refusal) {
         let _ = (from, remote, meant, refusal);
-    }
-}
-
-/// The part of a [`PeerHandler`] that the outgoing connections need.
-pub(crate) trait LinkEvents: Send + Sync + 'static {
-    fn connected(&self, node: NodeId);
-    fn disconnected(&self, node: NodeId);
-    fn unreached(&self, node: NodeId, refusal: Option<Refusal>, reason: &str);
-    fn banned(&self, by: NodeId);
-}
-
-impl<S: PeerHandler> LinkEvents for S {
-    fn connected(&self, node: NodeId) {
-        PeerHandler::connected(self, node);
-    }
-
-    fn disconnected(&self, node: NodeId) {
-        PeerHandler::disconnected(self, node);
-    }
-
-    fn unreached(&self, node: NodeId, refusal: Option<Refusal>, reason: &str) {
-        PeerHandler::unreached(self, node, refusal, reason);
-    }
-
-    fn banned(&self, by: NodeId) {
-        PeerHandler::banned(self, by);
     }
 }

@@ -44,16 +44,9 @@ impl FromStr for PartHash {
     type Err = ParseNameError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let mut bytes = [0; 32];
-        let is_hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
-        if text.len() != 64 || !text.bytes().all(is_hex) {
-            return Err(ParseNameError::new(text, "the name of a part (64 hexadecimal digits)"));
-        }
-        for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-            let digits = std::str::from_utf8(digits).expect("hexadecimal digits are ASCII");
-            *byte = u8::from_str_radix(digits, 16).expect("two hexadecimal digits are a byte");
-        }
-        Ok(Self(bytes))
+        let hash = blake3::Hash::from_hex(text).ok().filter(|hash| hash.to_hex().as_str() == text);
+        let hash = hash.ok_or_else(|| ParseNameError::new(text, "the name of a part (64 hexadecimal digits)"))?;
+        Ok(Self(hash.into()))
     }
 }
 

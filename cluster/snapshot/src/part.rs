@@ -102,7 +102,7 @@ impl PartSizes {
 }
 
 /// Cuts a stream of rows into parts.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct PartBuilder {
     sizes: PartSizes,
     raw: BytesMut,
@@ -113,30 +113,16 @@ pub struct PartBuilder {
     at_end: bool,
 }
 
-impl Default for PartBuilder {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl PartBuilder {
     #[must_use]
     pub fn new() -> Self {
-        Self::with_sizes(PartSizes::default())
+        Self::default()
     }
 
     /// For tests only, because all replicas should use the same sizes.
     #[must_use]
     pub fn with_sizes(sizes: PartSizes) -> Self {
-        Self {
-            sizes,
-            raw: BytesMut::new(),
-            rows: 0,
-            first_key: Bytes::new(),
-            last_key: Bytes::new(),
-            rows_before: 0,
-            at_end: false,
-        }
+        Self { sizes, ..Self::default() }
     }
 
     /// Adds a row, whose key must be greater than the one before. Returns the part before it, if that is complete.
@@ -237,16 +223,6 @@ impl PartReader {
         }
         let last_key = check_rows(descriptor, rest.clone()).map_err(damaged)?;
         Ok(Self { descriptor: descriptor.clone(), rest, last_key })
-    }
-
-    #[must_use]
-    pub fn descriptor(&self) -> &PartDescriptor {
-        &self.descriptor
-    }
-
-    #[must_use]
-    pub fn last_key(&self) -> &Bytes {
-        &self.last_key
     }
 }
 
@@ -352,7 +328,7 @@ mod tests {
         assert_eq!(raw, expected);
         assert_eq!(part.descriptor.raw_bytes, expected.len() as u64);
         let reader = PartReader::open(&part.descriptor, &part.bytes).unwrap();
-        assert_eq!(reader.last_key(), "b");
+        assert_eq!(reader.last_key, "b");
         assert_eq!(reader.collect::<Vec<_>>(), rows());
     }
 

@@ -289,7 +289,7 @@ impl IngressState {
                     }
                     _ => async move {
                         let answer = state.answer(client, request).await;
-                        Ok::<_, Infallible>(live::with_events(answer).map(ListenerBody::Ingress))
+                        Ok::<_, Infallible>(live::with_events(answer).map(ListenerBody::Left))
                     }
                     .boxed(),
                 }

@@ -113,14 +113,7 @@ fn fields(schema: &Value) -> Vec<InputField<'_>> {
         return vec![InputField::new(WHOLE.to_owned(), "Input", schema, true)];
     };
     let required = |name: &str| schema["required"].as_array().is_some_and(|all| all.iter().any(|one| one == name));
-    let field = |(name, of): (&'_ String, _)| (format!("{WHOLE}.{name}"), of, required(name));
-    properties
-        .iter()
-        .map(|(name, of)| {
-            let (full, of, required) = field((name, of));
-            InputField::new(full, name, of, required)
-        })
-        .collect()
+    properties.iter().map(|(name, of)| InputField::new(format!("{WHOLE}.{name}"), name, of, required(name))).collect()
 }
 
 /// Renders the input fields for an argument.

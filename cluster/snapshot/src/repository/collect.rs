@@ -126,7 +126,7 @@ impl Repository {
                 if sound { &mut collection.done.kept } else { &mut collection.done.damaged }.push(id);
             }
             Err(error) if error.is_about_snapshot() => {
-                collection.names_all = false;
+                collection.has_unreadable = true;
                 collection.done.damaged.push(id);
             }
             Err(error) => return Err(error),
@@ -150,7 +150,7 @@ impl Repository {
                 self.keep(listed.id, collection).await?;
             }
         }
-        if !collection.names_all {
+        if collection.has_unreadable {
             return Ok(());
         }
         let marks = self.list_marks(partition).await?;
@@ -245,27 +245,16 @@ struct AgeLimits {
 }
 
 /// The working state of a collection.
+#[derive(Default)]
 struct Collection {
     parts: BTreeMap<PartHash, ObjectInfo>,
     /// Snapshots that stay only for their age.
     history: BTreeMap<SnapshotId, CutEntry>,
     /// Parts of the other snapshots that stay.
     named: BTreeSet<PartHash>,
-    /// Whether every retained manifest was readable.
-    names_all: bool,
+    /// Whether a retained manifest was unreadable.
+    has_unreadable: bool,
     done: Collected,
-}
-
-impl Default for Collection {
-    fn default() -> Self {
-        Self {
-            parts: BTreeMap::new(),
-            history: BTreeMap::new(),
-            named: BTreeSet::new(),
-            names_all: true,
-            done: Collected::default(),
-        }
-    }
 }
 
 impl Collection {

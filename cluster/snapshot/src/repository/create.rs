@@ -176,17 +176,13 @@ impl Repository {
     }
 
     /// Sends the parts that the store does not have.
-    async fn upload<I, E>(
+    async fn upload(
         &self,
         manifest: &Manifest,
-        rows: I,
+        rows: impl Iterator<Item = io::Result<(Bytes, Bytes)>> + Send + 'static,
         sizes: PartSizes,
         known: &ReusableParts,
-    ) -> Result<UploadTotals, SnapshotError>
-    where
-        I: Iterator<Item = Result<(Bytes, Bytes), E>> + Send + 'static,
-        E: Into<Box<dyn Error + Send + Sync>>,
-    {
+    ) -> Result<UploadTotals, SnapshotError> {
         let parts = PartSplitter::new(rows, sizes);
         if self.on_calling_thread {
             return self.send(manifest.meta.partition, stream::iter(parts), known).await;
@@ -313,21 +309,15 @@ struct PartSplitter<I> {
     count: usize,
 }
 
-impl<I> PartSplitter<I> {
+impl<I: Iterator<Item = io::Result<(Bytes, Bytes)>>> PartSplitter<I> {
     fn new(rows: I, sizes: PartSizes) -> Self {
         Self { rows, builder: Some(PartBuilder::with_sizes(sizes)), count: 0 }
     }
-}
 
-impl<I, E> PartSplitter<I>
-where
-    I: Iterator<Item = Result<(Bytes, Bytes), E>>,
-    E: Into<Box<dyn Error + Send + Sync>>,
-{
     /// Returns the next part, and stores the builder if rows may remain.
     fn cut(&mut self, mut builder: PartBuilder) -> Result<Option<Part>, SnapshotError> {
         for row in &mut self.rows {
-            let (key, value) = row.map_err(|error| SnapshotError::Rows { reason: error.into().to_string() })?;
+            let (key, value) = row.map_err(|error| SnapshotError::Rows { reason: error.to_string() })?;
             let Some(part) = builder.push(key, &value)? else { continue };
             self.count += 1;
             if self.count >= PARTS_MAX {
@@ -342,11 +332,7 @@ where
     }
 }
 
-impl<I, E> Iterator for PartSplitter<I>
-where
-    I: Iterator<Item = Result<(Bytes, Bytes), E>>,
-    E: Into<Box<dyn Error + Send + Sync>>,
-{
+impl<I: Iterator<Item = io::Result<(Bytes, Bytes)>>> Iterator for PartSplitter<I> {
     type Item = Result<Part, SnapshotError>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct S3Settings {
     /// The bucket, which has to exist.
     pub bucket: String,
@@ -22,14 +22,7 @@ pub struct S3Settings {
 impl S3Settings {
     #[must_use]
     pub fn new(bucket: &str) -> Self {
-        Self {
-            bucket: bucket.to_owned(),
-            prefix: String::new(),
-            endpoint: None,
-            region: None,
-            path_style: false,
-            allow_http: false,
-        }
+        Self { bucket: bucket.to_owned(), ..Self::default() }
     }
 
     pub(super) fn check(&self) -> Result<(), String> {

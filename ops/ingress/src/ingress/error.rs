@@ -349,11 +349,15 @@ fn of_failure(status: u32) -> Option<ErrorCode> {
     }
 }
 
+pub(super) fn invalid(reason: impl Into<String>) -> IngressError {
+    EngineError::Invalid { reason: reason.into() }.into()
+}
+
 impl From<PathError> for IngressError {
     fn from(error: PathError) -> Self {
         match error {
             PathError::Shape(expected) => Self::BadPath(expected),
-            PathError::Scope(error) => EngineError::Invalid { reason: error.to_string() }.into(),
+            PathError::Scope(error) => invalid(error.to_string()),
             PathError::Encoding => Self::PathEncoding,
             PathError::UnknownService(name) => Self::UnknownService(name),
         }

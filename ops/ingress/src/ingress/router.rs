@@ -5,9 +5,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::panic::AssertUnwindSafe;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Instant;
 
 use abide_engine::metrics::HandlerMetrics;
@@ -22,8 +20,8 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, StreamExt as _};
 use http::request::Parts;
 use http::{Method, Request, StatusCode, Version, header};
-use http_body::{Body, Frame, SizeHint};
-use http_body_util::{BodyStream, Full, StreamBody};
+use http_body::Body as _;
+use http_body_util::{BodyStream, Either, Full, StreamBody};
 use percent_encoding::percent_decode_str;
 use tower_service::Service;
 
@@ -109,9 +107,9 @@ impl ProgramRouter {
                 if response.extensions().get::<Unmatched>().is_some() {
                     drop((slot, in_flight));
                     let answer = state.answer(client, Request::from_parts(head, Full::new(body))).await;
-                    return live::with_events(answer).map(ListenerBody::Ingress);
+                    return live::with_events(answer).map(ListenerBody::Left);
                 }
-                track_streaming(response, state.stopping.clone()).map(ListenerBody::Router)
+                track_streaming(response, state.stopping.clone()).map(ListenerBody::Right)
             }
             Err(error) => {
                 if let Some(rejection) = error.class().rejection {
@@ -122,7 +120,7 @@ impl ProgramRouter {
                 if head.method == Method::HEAD {
                     answer::strip_body(&mut answer);
                 }
-                live::with_events(answer).map(ListenerBody::Ingress)
+                live::with_events(answer).map(ListenerBody::Left)
             }
         };
         self.metrics.answered(response.status().as_u16(), begun.elapsed());
@@ -199,33 +197,4 @@ fn track_streaming(mut response: Response, stopping: Stop) -> Response {
 }
 
 /// The body of a response on the port of the ingress. Unlike axum's body, it needs no allocation for the ingress.
-pub(super) enum ListenerBody {
-    Ingress(LiveBody),
-    Router(axum::body::Body),
-}
-
-impl Body for ListenerBody {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        match self.get_mut() {
-            Self::Ingress(body) => Pin::new(body).poll_frame(cx).map_err(|never| match never {}),
-            Self::Router(body) => Pin::new(body).poll_frame(cx),
-        }
-    }
-
-    fn is_end_stream(&self) -> bool {
-        match self {
-            Self::Ingress(body) => body.is_end_stream(),
-            Self::Router(body) => body.is_end_stream(),
-        }
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match self {
-            Self::Ingress(body) => body.size_hint(),
-            Self::Router(body) => body.size_hint(),
-        }
-    }
-}
+pub(super) type ListenerBody = Either<LiveBody, axum::body::Body>;

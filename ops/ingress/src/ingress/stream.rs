@@ -26,7 +26,7 @@ use serde_json::value::RawValue;
 use super::IngressState;
 use super::access::IngressCaller;
 use super::answer::{self, BufferedResponse};
-use super::error::IngressError;
+use super::error::{IngressError, invalid};
 use super::live::{self, BufferedOnly, KEEP_ALIVE, KEEP_ALIVE_INTERVAL, LiveClient, Waited};
 use super::watch::CallerWatch;
 
@@ -261,10 +261,6 @@ fn parse(head: &Parts) -> Result<(ReadMode, Position), IngressError> {
         None if mode == ReadMode::CatchUp => Ok((mode, Position::Oldest)),
         None => Err(invalid("`live` needs an `offset`; use `-1` for the oldest entry, or `now`")),
     }
-}
-
-fn invalid(reason: impl Into<String>) -> IngressError {
-    EngineError::Invalid { reason: reason.into() }.into()
 }
 
 /// Responds with an `ETag`, unless the request's position moves with the log.

@@ -9,7 +9,6 @@ mod list;
 
 use std::sync::Arc;
 
-use abide_engine::request::EngineError;
 use abide_sdk::client::BoxStream;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, SelectAll};
@@ -21,7 +20,7 @@ use self::feed::Subscriber;
 use super::IngressState;
 use super::answer::BufferedResponse;
 use super::body::{RequestBody, UnreadBody};
-use super::error::IngressError;
+use super::error::{IngressError, invalid};
 use super::live::{BufferedOnly, KEEP_ALIVE_INTERVAL, LiveClient, Waited};
 use super::route::RoutedRequest;
 
@@ -86,8 +85,4 @@ async fn ready_events(feeds: &mut SelectAll<BoxStream<Bytes>>) -> Option<Bytes> 
 
 fn heartbeat() -> Bytes {
     LiveEvent::Heartbeat { interval_ms: KEEP_ALIVE_INTERVAL.as_millis() }.encode()
-}
-
-fn invalid(reason: impl Into<String>) -> IngressError {
-    EngineError::Invalid { reason: reason.into() }.into()
 }
