@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use abide_model::authorization::WITHHELD_MESSAGE;
+use abide_model::causes::with_causes;
 use abide_model::error;
 use abide_model::id::InvocationId;
 use abide_model::index::claim;
@@ -154,6 +155,28 @@ impl fmt::Debug for StepError {
         match &self.kind {
             StepErrorKind::Retryable(Retryable { error, .. }) => write!(f, "retryable: {error}"),
             StepErrorKind::Terminal(terminal) => write!(f, "terminal: {terminal}"),
+        }
+    }
+}
+
+/// A [`StepError`] on its way to another thread. The boxed error need not be `Send`, so only its text travels.
+pub(crate) enum SendableStepError {
+    Retryable { message: String, after: Option<RetryAfter> },
+    Terminal(Terminal),
+}
+
+impl SendableStepError {
+    pub(crate) fn new(error: StepError) -> Self {
+        match error.into_terminal() {
+            Ok(terminal) => Self::Terminal(terminal),
+            Err(Retryable { error, after }) => Self::Retryable { message: with_causes(error.as_ref()), after },
+        }
+    }
+
+    pub(crate) fn restore(self) -> StepError {
+        match self {
+            Self::Retryable { message, after } => StepError::with_wait(after, message),
+            Self::Terminal(terminal) => terminal.into(),
         }
     }
 }

@@ -62,6 +62,9 @@ impl GrowthMeter {
         }
         self.absent = 0;
         self.quiet = self.quiet.saturating_add(1);
+        if self.is_at_rest() {
+            return;
+        }
         let Some(now) = self.read() else { return };
         let Some(before) = self.previous.replace(now) else { return };
         // Other threads allocate too, so this one gets the share of its page faults.
@@ -83,6 +86,13 @@ impl GrowthMeter {
         self.call.as_ref().filter(|_| self.bytes >= SUSPECT_BYTES_MIN && self.quiet <= QUIET_SAMPLES_MAX)
     }
 
+    /// Returns whether a small call has touched no new page since the last reading. Many blocking steps can wait at
+    /// once, and this check spares them the costly files of the process.
+    fn is_at_rest(&self) -> bool {
+        let faults = || field(&std::fs::read_to_string(self.stat.as_ref()?).ok()?, MINOR_FAULTS_FIELD);
+        self.bytes < SUSPECT_BYTES_MIN && self.previous.is_some_and(|before| faults() == Some(before.thread_faults))
+    }
+
     fn read(&self) -> Option<MemoryReading> {
         let status = std::fs::read_to_string("/proc/self/status").ok()?;
         let kib = |name| {
@@ -101,6 +111,6 @@ impl GrowthMeter {
 }
 
 /// Returns a field of a `stat` file. The second one is a name in parentheses, which may contain spaces.
-fn field(stat: &str, number: usize) -> Option<u64> {
+pub(super) fn field(stat: &str, number: usize) -> Option<u64> {
     stat.rsplit_once(')')?.1.split_whitespace().nth(number - 3)?.parse().ok()
 }

@@ -51,6 +51,11 @@ impl LogScope {
         Self { ids: LogIds { invocation, trace }, span }
     }
 
+    /// Returns the scope in which this thread runs, so that another thread can continue it.
+    pub(crate) fn current() -> Option<Self> {
+        LogIds::current().map(|ids| Self { ids, span: tracing::Span::current() })
+    }
+
     /// Runs `code`, which must catch the panics of handlers.
     pub(crate) fn run<T>(&self, code: impl FnOnce() -> T) -> T {
         let outer = CURRENT.replace(Some(self.ids));

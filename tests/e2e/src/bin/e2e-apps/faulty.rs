@@ -142,6 +142,14 @@ struct InKeyless;
 
 #[handlers]
 impl InKeyless {
+    async fn block(&self, cx: &mut Flow, key: String) -> Result<(), Terminal> {
+        cx.run_blocking("work", move || {
+            pass(Place::Step, &key);
+            Ok(())
+        })
+        .await
+    }
+
     fn write(&self, cx: &mut Turn, key: String) {
         pass(Place::Keyless, &key);
         cx.object::<Tally>(&key).push(1).send();
