@@ -1,7 +1,7 @@
 //! Holds keep the code of a service, a handler or a key from starting. Pauses and quarantines are both holds.
 //!
 //! A hold changes no rule of a partition: work is accepted and queued as usual, and nodes do not start it. Holds thus
-//! lose and reorder nothing.
+//! lose nothing. Only a transaction with a held later part leaves its mailboxes, and tries again.
 
 mod copy;
 mod list;
@@ -18,6 +18,8 @@ use crate::protocol::Failure;
 
 /// Maximum length of [`Hold::reason`].
 pub const REASON_BYTES_MAX: usize = 512;
+/// Ends the reason of a pause after crashes without a culprit. A new cause would make older nodes obey that pause too.
+pub const CRASH_PAUSE_ENDING: &str = "this pause ends by itself";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
@@ -96,6 +98,12 @@ impl Hold {
         };
         let reason = if self.reason.is_empty() { String::new() } else { format!(": {}", self.reason) };
         Failure::coded(503, HANDLER_HELD, format!("{subject} is {}{reason}; nothing was accepted", self.cause().word()))
+    }
+
+    /// Returns whether a node has paused its handlers for a while, after crashes without a culprit.
+    #[must_use]
+    pub fn is_crash_pause(&self) -> bool {
+        self.cause() == HoldCause::Startup && self.reason.ends_with(CRASH_PAUSE_ENDING)
     }
 
     /// Returns the reason of a pause up to the first of `keys`, or `None` if no word of it is such a key.

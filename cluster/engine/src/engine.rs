@@ -113,7 +113,7 @@ pub use self::validate::Validator;
 use self::watch::Watches;
 pub use self::watch::{EvaluationWindow, Subscription, is_watchable_turn};
 use crate::clock;
-use crate::cluster::{Cluster, PeerRequester, Route};
+use crate::cluster::{Cluster, NotReady, PeerRequester, Route};
 use crate::driver::DriverHandle;
 use crate::random;
 use crate::request::{Accepted, EngineError, Freshness, InvokeRequest, Pending, Retention};
@@ -286,6 +286,17 @@ impl Engine {
     #[must_use]
     pub fn partitions(&self) -> u32 {
         self.0.router.partitions()
+    }
+
+    /// Checks that requests to this node would succeed. An operator's pause is intended, so it does not count.
+    ///
+    /// # Errors
+    /// Returns the first obstacle.
+    pub fn check_readiness(&self) -> Result<(), NotReady> {
+        if self.holds().is_paused_after_crashes() {
+            return Err(NotReady::PausedAfterCrashes);
+        }
+        self.cluster().check_readiness(self.partitions())
     }
 
     /// Returns for each partition whether this node leads it.

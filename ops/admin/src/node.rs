@@ -49,9 +49,7 @@ impl LocalNode {
     /// Returns the reason why requests to this node would fail.
     fn not_ready(&self) -> Option<String> {
         match self.health.phase() {
-            Phase::Ready => {
-                self.engine.cluster().check_readiness(self.engine.partitions()).err().map(|reason| reason.to_string())
-            }
+            Phase::Ready => self.engine.check_readiness().err().map(|reason| reason.to_string()),
             phase => Some(format!("the node is {}", phase.word())),
         }
     }

@@ -5,6 +5,7 @@
 
 mod backups;
 mod certificates;
+mod crash_pause;
 pub(crate) mod crashes;
 mod disk;
 mod drivers;

@@ -69,6 +69,8 @@ pub enum NotReady {
     NoTables,
     #[error("the node is catching up in {waiting} of {groups} raft groups; keep the other nodes running")]
     CatchingUp { waiting: usize, groups: u32 },
+    #[error("the node has paused its handlers for a short time, after repeated crashes outside of any handler")]
+    PausedAfterCrashes,
 }
 
 impl Cluster {

@@ -256,6 +256,10 @@ impl Holds {
         Ok(())
     }
 
+    pub(super) fn is_paused_after_crashes(&self) -> bool {
+        self.containment().holds().own().iter().any(Hold::is_crash_pause)
+    }
+
     fn can_store(&self) -> bool {
         self.router.cluster().level().has(level::HOLDS)
     }

@@ -28,7 +28,7 @@ impl IngressState {
     /// Succeeds only if every partition would accept an invocation from this node.
     pub(super) fn readiness_check(&self, routed: &RoutedRequest<'_>) -> Result<BufferedResponse, IngressError> {
         self.check_probe(routed)?;
-        self.engine.cluster().check_readiness(self.engine.partitions()).map_err(IngressError::Unavailable)?;
+        self.engine.check_readiness().map_err(IngressError::Unavailable)?;
         Ok(answer::empty(StatusCode::OK))
     }
 

@@ -18,8 +18,6 @@ use sha2::{Digest as _, Sha256};
 /// Time for which the ingress stays closed while the node learns the stored holds.
 pub(super) const CONFIRM_TIME: Duration = Duration::from_secs(1);
 const CRASH_FILE: &str = "CRASHES";
-/// Recent crashes outside of any handler from which a node starts with all handlers paused.
-const UNEXPLAINED_MAX: usize = 5;
 /// The fingerprint reads this many blocks, because a whole program would delay the start.
 const SAMPLED_BLOCKS: u64 = 32;
 const BLOCK_BYTES: usize = 2048;
@@ -39,22 +37,17 @@ pub(super) fn restore_holds(containment: &Containment, config: &Config, registry
         tracing::warn!(%error, "cannot open `{CRASH_FILE}`, so code that ends this process will not be quarantined");
     }
     hold_recorded(containment, config.handlers.quarantine_keys_max);
-    let pause = |scope: HoldScope, cause: &str| {
-        let reason = format!("node {node} started {cause}");
-        tracing::warn!(scope = scope.to_string(), reason, "paused on this node until `abide resume`");
-        let cause = HoldCause::Startup.into();
-        containment.holds().add_local(Hold { scope, cause, reason, since: now, node: node.0, ..Hold::default() });
-    };
     for scope in config.handlers.paused.iter().filter_map(|scope| HoldScope::parse(scope)) {
         // Deployments are not known yet.
         let resolved = Holds::resolve(registry, scope.clone())
             .inspect_err(|error| tracing::warn!(%error, "`handlers.paused` names code that this program lacks"));
-        pause(resolved.unwrap_or(scope), "with `handlers.paused`");
+        let scope = resolved.unwrap_or(scope);
+        let reason = format!("node {node} started with `handlers.paused`");
+        tracing::warn!(scope = scope.to_string(), reason, "paused on this node until `abide resume`");
+        let cause = HoldCause::Startup.into();
+        containment.holds().add_local(Hold { scope, cause, reason, since: now, node: node.0, ..Hold::default() });
     }
-    let unexplained = containment.crashes().records().iter().filter(|record| record.scope.service.is_empty()).count();
-    if unexplained >= UNEXPLAINED_MAX {
-        pause(HoldScope::default(), &format!("after {unexplained} crashes outside of any handler"));
-    }
+    super::crash_pause::begin_if_due(containment, node);
 }
 
 /// Logs the records of the crash file, and holds their code on this node.

@@ -61,7 +61,8 @@ use super::memory::StorageMemory;
 use super::ports::{ListenAddresses, Ports, bind};
 use super::runtimes::Runtimes;
 use super::{
-    ABANDON_TIME, DRAIN_TIME, ExportThread, Exporter, Node, StartError, crashes, second_cluster, subscriptions,
+    ABANDON_TIME, DRAIN_TIME, ExportThread, Exporter, Node, StartError, crash_pause, crashes, second_cluster,
+    subscriptions,
 };
 use crate::open_files::FileBudget;
 
@@ -418,6 +419,7 @@ fn serve(
         runtime.spawn(metrics::upkeep(stop.clone())),
         runtime.spawn(engine.erasures().clone().audit(stop.clone())),
         runtime.spawn(engine.holds().clone().keep(config.handlers.quarantine_keys_max, stop.clone())),
+        runtime.spawn(crash_pause::expire(host.handle().containment().clone(), stop.clone())),
         runtime.spawn(engine.indexes().clone().declare(stop.clone())),
         runtime.spawn(engine.quota_usage().clone().measure(stop.clone())),
         runtime.spawn(engine.overview().clone().log_stranded(stop.clone())),

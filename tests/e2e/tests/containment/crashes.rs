@@ -6,7 +6,9 @@ use e2e::trap::{Bug, Place};
 use e2e::wait;
 use serde_json::{Value, json};
 
-use super::{arm, assert_held, assert_tally_becomes, holds, lone_node, resume_all, wait_for_hold};
+use super::{
+    arm, assert_held, assert_tally_becomes, holds, lone_node, resume_all, send, wait_for_blocked, wait_for_hold,
+};
 
 /// Crashes without a suspect from which a node starts paused.
 const UNEXPLAINED_CRASHES: usize = 5;
@@ -45,10 +47,40 @@ async fn node_after_five_crashes_in_spawned_thread_starts_paused_and_accuses_no_
     let process = program.start();
     assert_held(process.ingress.json("/Tally/other/push", 1)).await;
     assert_eq!(holds(&process.admin).await, ["paused *"]);
+    for probe in [process.admin.get("/ready"), process.ingress.get("/restate/ready")] {
+        let answer = probe.expect().await;
+        assert!(answer.status == 503 && answer.text().contains("repeated crashes"), "{answer:?}");
+    }
     resume_all(&process.admin).await;
+    wait::until("the node is ready", || super::client::succeed(process.admin.get("/ready"))).await;
     process.ingress.json("/Tally/other/push", 1).ok::<()>().await;
     process.kill();
     assert_eq!(holds(&program.start().admin).await, [""; 0]);
+}
+
+#[tokio::test]
+async fn action_of_run_blocking_is_named_only_when_it_crashes() {
+    let program = lone_node();
+    let process = program.start();
+    let trap = arm(&program, Place::Step, "bad", Bug::Gate);
+    let culprit = send(&process, "/InKeyless/block", "bad").await;
+    trap.wait_for_hits(1).await;
+    // This plain step starts later, so the watchdog has seen the action for longer when it reports the step.
+    let plain = arm(&program, Place::Step, "plain", Bug::Gate);
+    send(&process, "/InStep/plain/flow", "plain").await;
+    wait_for_blocked(&process, 1).await;
+    let list: Value = process.admin.get("/holds").ok().await;
+    assert_eq!(list["blocked"][0]["scope"], "InStep/plain/flow");
+    plain.disarm();
+
+    trap.arm(Bug::Overflow);
+    assert_eq!(process.ended().code, None);
+    let process = program.start();
+    wait_for_hold(&process.admin, "quarantined InKeyless/block").await;
+    let list: Value = process.admin.get("/holds").ok().await;
+    assert_eq!(list["holds"][0]["culprit"], culprit);
+    process.ingress.json("/InKeyless/block", "healthy").ok::<()>().await;
+    assert_eq!(trap.hits().len(), 1);
 }
 
 #[tokio::test]

@@ -44,6 +44,9 @@ fn hold_row(stored: &stored::Hold) -> ProblemRow {
         (HoldKind::Stuck, Some(id)) => {
             format!("wait for the call, deploy a fix, or kill {id} if it is stored and run `{resume}`")
         }
+        _ if stored.is_crash_pause() => {
+            "find the crash in the node's log; pause a handler whose threads or tasks cause it".to_owned()
+        }
         _ if stored.cause() == stored::HoldCause::Startup => format!(
             "pause or fix the faulty code and restart the node; `{resume}` also ends all holds within that scope"
         ),
@@ -74,7 +77,7 @@ fn call_row(NodeCall { node, call }: &NodeCall) -> ProblemRow {
     let blocked = BlockedCall::new(*node, call);
     let subject = blocked.step.as_ref().map_or(call.phase().subject().to_owned(), |step| format!("step `{step}`"));
     let action = match call.phase() {
-        CodePhase::Step => "move blocking work into `spawn_blocking`, and give it a timeout; kill a flow that hangs, and restart the node to free its thread".to_owned(),
+        CodePhase::Step => "move blocking work into `cx.run_blocking`, and give it a timeout; kill a flow that hangs, and restart the node to free its thread".to_owned(),
         CodePhase::Check => "look for a lock or a loop in the type's `Default`, `Deserialize` or `migrate`".to_owned(),
         _ => {
             let code = quote(&call.site.for_all_keys().to_string());
