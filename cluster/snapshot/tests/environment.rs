@@ -126,6 +126,15 @@ fn endpoint_variables_with_ignore_option_are_unused() {
     }
 }
 
+/// The store recognizes this case by the SDK's wording.
+#[test]
+fn upload_without_credentials_is_denied() {
+    let aws = AwsFixture::new();
+    let error = aws.upload(&aws.s3.location(""), &[]).unwrap_err();
+    assert!(error.contains("Denied {"), "{error}");
+    assert_eq!(aws.s3.requests(), 0);
+}
+
 #[test]
 fn profile_with_credential_process_signs_requests() {
     let aws = AwsFixture::new();
