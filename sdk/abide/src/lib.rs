@@ -185,7 +185,7 @@ pub use abide_sdk::{
     LogPage, LogWriter, Map, NoError, Object, Operation, OrDomain, OrTerminal, Priority, Promise, Race, Read, Registry,
     RegistryBuilder, RetryPolicy, SelectAll, Sent, Service, Slept, State, StateError, Step, StepError, StoredOrder,
     Terminal, Timeout, TransactionError, Transport, TransportError, Turn, UnknownTarget, Workflow, client,
-    decode_fields, encode_fields, handlers, object, prelude, service, workflow,
+    decode_fields, encode_fields, handlers, helper, object, prelude, service, workflow,
 };
 pub use abide_sdk::{Hit, HitCount, HitPage, IndexRequest, IndexValue, KeyPage, TypedQuery};
 

@@ -11,6 +11,8 @@
 //! [`Attempt::poll`] polls the user's future, then compares its commands with the journal (replay) or emits them
 //! (live). It then reveals the next result and repeats until none is left.
 
+#[doc(hidden)]
+pub mod blocking;
 mod compare;
 mod latest;
 pub(crate) mod probe;
@@ -242,6 +244,7 @@ impl Attempt {
         let applied = (start.shared && start.key.is_some()).then(|| start.fields.clone());
         let migrated = start.fields.contains_key(READERS).then(|| start.fields.clone());
         let (mut replay, input) = Replay::new(start, stored, service.descriptor().kind)?;
+        replay.service = Some(Arc::clone(service));
         replay.configure_steps(service.descriptor(), handler);
         // The object of a shared flow may gain collections, and its journal may refer to some that are gone.
         let source = collections.map(EntrySource::new).or_else(|| applied.is_some().then(EntrySource::default));
@@ -484,11 +487,12 @@ impl Execution for Attempt {
 fn finish(replay: &mut Replay, instance: &dyn Instance, result: HandlerResult) -> Progress {
     let result = bounded(format_args!("the result"), result);
     if replay.is_exclusive() && (result.is_ok() || replay.missed_some()) {
-        if result.is_ok() {
-            replay.create_object();
-        }
         let _offer = replay.offer_seen();
-        replay.stage_state(capture_write(replay.is_replaying(), || instance.fields()));
+        let state = capture_write(replay.is_replaying(), || instance.fields());
+        if let Ok((fields, _)) = &state {
+            replay.check_borrow(fields);
+        }
+        replay.stage_state(state);
     } else if replay.is_exclusive() {
         replay.report_dropped(instance);
     }

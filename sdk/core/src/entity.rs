@@ -2,6 +2,7 @@
 //! manually.
 
 use std::any::Any;
+use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
 
@@ -17,8 +18,9 @@ use crate::service::{
     ServiceDescriptor,
 };
 use crate::state::StateError;
-use crate::state::equality::UnequalFields;
+use crate::state::equality::FieldVisitor;
 use crate::state::layout::StateLayout;
+use crate::state::read_back::{ReadBack, Settlement};
 use crate::{Flow, Read, Turn};
 
 /// A named type that handlers can be written for. `#[object]`, `#[service]` and `#[workflow]` implement it.
@@ -43,6 +45,10 @@ pub trait Entity: Sized + 'static {
     #[doc(hidden)]
     const __LAYOUT: StateLayout = StateLayout::UNKNOWN;
 
+    /// Whether `__compare` and `__swap` reach all stored fields.
+    #[doc(hidden)]
+    const __CAN_SWAP: bool = false;
+
     /// Returns the default options of this entity's handlers.
     fn options() -> Options {
         Options::default()
@@ -66,9 +72,13 @@ pub trait Entity: Sized + 'static {
         false
     }
 
-    /// Compares each stored field with that of `_read`.
+    /// Compares each stored field with that of `_copy`.
     #[doc(hidden)]
-    fn __compare(&self, _read: &Self, _unequal: &mut UnequalFields) {}
+    fn __compare(&self, _copy: &Self, _visit: FieldVisitor<'_>) {}
+
+    /// Exchanges the fields that `__compare` has given these names.
+    #[doc(hidden)]
+    fn __swap(&mut self, _copy: &mut Self, _names: &[&str]) {}
 
     /// Creates an instance from stored state.
     ///
@@ -338,18 +348,21 @@ pub(crate) fn misdirected<T: Entity>(handler: usize) -> Failure {
 }
 
 type Make<T> = Box<dyn Fn(&Fields) -> Result<T, StateError> + Send + Sync>;
+pub(crate) type Prepare<T> = Box<dyn Fn(&mut T) + Send + Sync>;
 
 /// [`Executable`] of a typed entity.
 pub struct Executor<T> {
     descriptor: ServiceDescriptor,
     make: Make<T>,
+    /// The work of `make` after the load, if it is known.
+    pub(crate) prepare: Option<Prepare<T>>,
 }
 
 impl<T: Handlers> Executor<T> {
     /// Creates an executor that gets instances from [`Entity::load`].
     #[must_use]
     pub fn new() -> Self {
-        Self::with(T::load)
+        Self { prepare: Some(Box::new(|_| {})), ..Self::with(T::load) }
     }
 
     /// Creates an executor that gets instances from `make`.
@@ -363,7 +376,7 @@ impl<T: Handlers> Executor<T> {
             handlers: T::handlers(),
             documentation: T::DOCUMENTATION.map(str::to_owned),
         };
-        Self { descriptor, make: Box::new(make) }
+        Self { descriptor, make: Box::new(make), prepare: None }
     }
 }
 
@@ -407,20 +420,32 @@ impl<T: Handlers> Executable for Executor<T> {
     }
 
     fn instantiate(&self, fields: &Fields) -> Result<Box<dyn Instance>, StateError> {
-        Ok(Box::new(EntityInstance { entity: (self.make)(fields)?, is_final: EntrySource::is_loading_final() }))
+        let entity = RefCell::new((self.make)(fields)?);
+        Ok(Box::new(EntityInstance { entity, is_final: EntrySource::is_loading_final() }))
+    }
+
+    fn prepare(&self, entity: &mut dyn Any) -> bool {
+        let Some((prepare, entity)) = self.prepare.as_ref().zip(entity.downcast_mut()) else { return false };
+        prepare(entity);
+        true
     }
 }
 
 /// [`Instance`] of a typed entity.
 struct EntityInstance<T> {
-    entity: T,
+    /// A save has a shared reference, and replaces fields with their copies.
+    entity: RefCell<T>,
     /// Whether it is a workflow whose run has ended.
     is_final: bool,
 }
 
 impl<T: Handlers> Instance for EntityInstance<T> {
     fn fields(&self) -> Result<Fields, StateError> {
-        crate::state::capture::save(&self.entity)
+        crate::state::capture::save(&*self.entity.borrow())
+    }
+
+    fn settle(&self, service: &dyn Executable, check: ReadBack<'_>) -> Settlement {
+        if T::KIND.is_keyed() { check.settle(&mut *self.entity.borrow_mut(), service) } else { Settlement::Kept }
     }
 
     fn layout(&self) -> StateLayout {
@@ -428,12 +453,12 @@ impl<T: Handlers> Instance for EntityInstance<T> {
     }
 
     fn authorize(&self, handler: Option<usize>, request: &AccessRequest<'_>) -> bool {
-        let own = handler.and_then(|handler| self.entity.__authorize_handler(handler, request));
-        own.unwrap_or_else(|| self.entity.__authorize(request))
+        let own = handler.and_then(|handler| self.entity.borrow().__authorize_handler(handler, request));
+        own.unwrap_or_else(|| self.entity.borrow().__authorize(request))
     }
 
     fn turn(&mut self, handler: usize, cx: &mut Turn, input: Bytes) -> HandlerResult {
-        let result = self.entity.turn(handler, cx, input);
+        let result = self.entity.get_mut().turn(handler, cx, input);
         match cx.refused() {
             None => result,
             Some(reason) => Err(Failure::new(500, reason)),
@@ -442,12 +467,13 @@ impl<T: Handlers> Instance for EntityInstance<T> {
 
     fn read(&self, handler: usize, cx: &Read, input: Bytes) -> HandlerResult {
         let _streams = self.is_final.then(ClosedStreams::enter);
-        self.entity.read(handler, cx, input)
+        self.entity.borrow().read(handler, cx, input)
     }
 
     fn flow(mut self: Box<Self>, handler: usize, mut cx: Flow, input: Bytes) -> FlowFuture {
+        cx.set_object(self.entity.get_mut());
         Box::pin(async move {
-            let result = self.entity.flow(handler, &mut cx, input).await;
+            let result = self.entity.get_mut().flow(handler, &mut cx, input).await;
             (self as Box<dyn Instance>, result)
         })
     }

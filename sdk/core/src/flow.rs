@@ -1,5 +1,6 @@
 //! Context of flows: handlers in durable steps, which may wait for days and survive crashes.
 
+mod blocking;
 mod combine;
 mod invocation;
 mod limit;
@@ -29,8 +30,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::access::{RequestOrigin, note_caller_read, note_headers_read};
-use crate::attempt::replay::{OpId, Replay};
+use crate::attempt::replay::{ObjectAddress, OpId, Replay};
 use crate::client::{Callable, Request};
+use crate::entity::Entity;
 use crate::error::{AnyError, StepError, Terminal};
 use crate::{Object, Service, Workflow, wire};
 
@@ -56,8 +58,8 @@ pub use transaction::TransactionFuture;
 /// operations can run concurrently, see [`Flow::join`] and [`Flow::race`].
 ///
 /// Changes of the object become durable with the next operation. Returning an error drops the changes since the last
-/// one; call [`Flow::save`] to keep them. Changes inside a helper that takes `&mut self` (`self.step(cx).await`) become
-/// visible after the helper returns, and an error keeps all of them.
+/// one; call [`Flow::save`] to keep them. A method with [`#[abide::helper]`](macro@crate::helper) commits in the same way.
+/// Changes inside a plain method or an `async` block commit only after it returns, and an error keeps all of them.
 ///
 /// In a shared flow (`&self`), `self` is the state from the start of the flow, even after a long wait. To get the
 /// current state, call a handler that reads it: `cx.object::<Self>(cx.key()).status().await`.
@@ -78,6 +80,11 @@ pub struct Flow {
 impl Flow {
     pub(crate) fn new(replay: Rc<RefCell<Replay>>) -> Self {
         Self { replay, key: OnceCell::new(), caller: OnceCell::new() }
+    }
+
+    /// Names the value that the handler runs on. It must not move afterwards.
+    pub(crate) fn set_object<T: Entity>(&self, entity: &T) {
+        self.replay.borrow_mut().set_object(ObjectAddress::of(entity));
     }
 
     /// Returns the key of this object; empty for services.
@@ -226,17 +233,8 @@ impl Flow {
     ///
     /// # Blocking code
     ///
-    /// Flows share a thread, so wrap a blocking client or a long computation in `tokio::task::spawn_blocking`:
-    ///
-    /// ```
-    /// # use abide_sdk::{Flow, Terminal};
-    /// async fn load(cx: &Flow) -> Result<String, Terminal> {
-    ///     let read = || std::fs::read_to_string("terms.txt");
-    ///     cx.run("load", move || async move { Ok(tokio::task::spawn_blocking(read).await??) }).await
-    /// }
-    /// ```
-    ///
-    /// If a step blocks for more than about 50 ms, the node logs a warning with its name and moves other flows to
+    /// Flows share a thread, so use [`Flow::run_blocking`] for a blocking client or a long computation.
+    /// If a step blocks for more than about 200 ms, the node logs a warning with its name and moves other flows to
     /// another thread. Steps that are already in progress on the blocked thread wait for it. Turns are not affected.
     pub fn run<F, Fut, T>(&self, name: &str, action: F) -> Step<F, Fut, T>
     where
@@ -249,6 +247,9 @@ impl Flow {
 
     /// Makes the changes of the object durable, so that returning an error does not drop them. The journal shows a step
     /// `save`. In a handler with `eager_steps`, the next step waits for the commit of all earlier ones.
+    ///
+    /// Await it in a handler or a [helper](macro@crate::helper). It cannot save the changes of a plain method or an
+    /// `async` block.
     ///
     /// ```
     /// # extern crate abide_sdk as abide;

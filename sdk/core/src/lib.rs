@@ -84,6 +84,7 @@ pub mod service;
 pub mod turn;
 
 mod access;
+mod changed_values;
 mod collection;
 mod entity;
 mod error;
@@ -93,6 +94,7 @@ mod json;
 mod panics;
 mod payload;
 mod random;
+mod random_defaults;
 mod redact;
 mod registry;
 mod released;
@@ -104,7 +106,7 @@ mod timer;
 mod warned;
 mod wire;
 
-pub use abide_macros::{IndexValue, handlers, object, service, workflow};
+pub use abide_macros::{IndexValue, handlers, helper, object, service, workflow};
 #[doc(inline)]
 pub use abide_model::authorization::AccessOperation;
 pub use abide_model::command::Priority;
@@ -140,6 +142,7 @@ pub mod __private {
 
     pub use crate::access::{has_read_only_token_headers, take_caller_read};
     pub use crate::attempt::replay::MIGRATION_ENTRY;
+    pub use crate::changed_values::{ChangedValue, changed_values};
     pub use crate::collection::fit::{CollectionField, EntryFit, collection_fields};
     pub use crate::collection::inline::{inline_entries, needs_level_13};
     pub use crate::collection::key::{
@@ -152,6 +155,7 @@ pub mod __private {
     pub use crate::json::losses::{Loss, LossKind};
     pub use crate::macro_support;
     pub use crate::outline;
+    pub use crate::random_defaults::random_state_paths;
     pub use crate::released::{check_edit, encode_entry_key};
     pub use crate::remote_turn::{RemoteFailure, TurnResponse};
     pub use crate::state::baseline::Baseline;
@@ -159,6 +163,7 @@ pub mod __private {
     pub use crate::state::edit::{StateEditError, validate_edit};
     pub use crate::state::fit::{StateComparison, StateFit, UnknownMember, compare_state, state_fit};
     pub use crate::state::layout::{MOVES, is_record};
+    pub use crate::state::read_back::{ReadBack, Settlement};
     pub use crate::state::readers::{READERS, needs_other_code};
     pub use crate::state::rules::{StateLevel, StateRules};
     pub use crate::wire::encode;

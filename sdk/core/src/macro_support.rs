@@ -11,7 +11,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use crate::access::AccessRequest;
-pub use crate::attempt::scope::{after_await, after_streaming, at_await, at_save};
+pub use crate::attempt::scope::{
+    AwaitOperand, BorrowGuard, after_await, after_streaming, at_await, begin_borrow, hand_over,
+};
 pub use crate::client::{Callable, Caller, InsideCaller, Request};
 pub use crate::collection::LogPage;
 pub use crate::collection::page::{answer_page, as_stream};
@@ -28,11 +30,11 @@ pub use crate::payload::{Payload, PayloadOf, WithSchema, WithoutSchema};
 pub use crate::retry::{Exhausted, RetryPolicy};
 pub use crate::service::{Fields, HandlerDescriptor, HandlerResult, Kind, Options, Rate};
 pub use crate::state::StateError;
-pub use crate::state::equality::{EquatablePair, FieldPair, OpaquePair, PrintablePair, UnequalFields};
+pub use crate::state::equality::{EquatablePair, FieldPair, FieldVisitor, OpaquePair};
 pub use crate::state::layout::{FieldNames, StateLayout};
 pub use crate::state::loading::load;
 pub use crate::state::saving::{
-    DescribedField, NamedField, OtherField, describes_fields, save, store_omitted, stores_omitted,
+    DescribedField, OtherField, TypedField, describes_fields, save, store_omitted, stores_omitted,
 };
 pub use crate::turn::{Read, Turn};
 use crate::{redact, wire};
@@ -164,7 +166,13 @@ pub fn with_argument<A: Serialize + DeserializeOwned, C, T, E>(
     mut request: Request<C, T, E>,
     argument: &A,
 ) -> Request<C, T, E> {
-    request.input = wire::Encoded::argument(argument);
+    request.input = wire::Encoded::verified(argument);
+    if request.input.as_ref().is_ok_and(|input| input.is_changed) {
+        crate::changed_values::report(
+            &request.target.service,
+            &format!("the argument of `{}`", request.target.handler),
+        );
+    }
     request
 }
 

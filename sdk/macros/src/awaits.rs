@@ -1,4 +1,4 @@
-//! Journaling of state at every `.await` of an exclusive flow.
+//! Journaling of state at every `.await` of an exclusive flow and its helpers.
 //!
 //! `operand.await` evaluates the operand, passes `&*self` to the attempt, and then awaits. All
 //! changes so far are thus journaled with the operation. If the operand borrows `self`
@@ -8,7 +8,9 @@
 //! handler fails, this mark determines whether later changes can be undone. The operand of a streaming step borrows
 //! only its log, so it gets the mark too.
 
-use proc_macro2::Span;
+mod borrows;
+
+use proc_macro2::{Span, TokenStream};
 use quote::{quote, quote_spanned};
 use syn::punctuated::Punctuated;
 use syn::visit::Visit;
@@ -18,44 +20,77 @@ use syn::{
     parse_quote,
 };
 
-/// Rewrites the `.await`s written directly in `body`.
-pub(crate) fn rewrite(body: &mut Block) {
-    Rewriter.visit_block_mut(body);
+/// The method whose body is rewritten.
+pub(crate) enum BodyOwner {
+    Handler,
+    Helper { name: String },
 }
 
-struct Rewriter;
+/// Rewrites the `.await`s written directly in `body`.
+pub(crate) fn rewrite(body: &mut Block, owner: &BodyOwner) {
+    let later_fields = borrows::later_fields(body);
+    for (statement, later_fields) in body.stmts.iter_mut().zip(later_fields) {
+        Rewriter { owner, later_fields }.visit_stmt_mut(statement);
+    }
+}
 
-impl VisitMut for Rewriter {
+struct Rewriter<'a> {
+    owner: &'a BodyOwner,
+    later_fields: TokenStream,
+}
+
+impl Rewriter<'_> {
+    /// Generates the statement that passes the state. `__abide_seen` is `false` if the attempt has ignored it.
+    fn hand_over(&self, operand: &Expr, span: Span) -> TokenStream {
+        let support = quote_spanned!(span=> ::abide::__private::macro_support);
+        let is_save = matches!(operand, Expr::MethodCall(call) if call.method == "save" && call.args.is_empty());
+        let operand = if is_save { quote!(Save) } else { quote!(Other) };
+        let helper = match self.owner {
+            BodyOwner::Handler => quote!(::core::option::Option::None),
+            BodyOwner::Helper { name } => quote!(::core::option::Option::Some(#name)),
+        };
+        quote_spanned!(span=> let __abide_seen = #support::hand_over(&*self, #support::AwaitOperand::#operand, #helper);)
+    }
+}
+
+impl VisitMut for Rewriter<'_> {
     fn visit_expr_mut(&mut self, expression: &mut Expr) {
         visit_mut::visit_expr_mut(self, expression);
         let Expr::Await(ExprAwait { attrs, base, await_token, .. }) = expression else { return };
         // Report compile errors at the `.await` rather than at `#[handlers]`.
         let span = Span::call_site().located_at(await_token.span);
-        let hand_over = match &**base {
-            Expr::MethodCall(call) if call.method == "save" && call.args.is_empty() => {
-                quote_spanned!(span=> ::abide::__private::macro_support::at_save(&*self))
-            }
-            _ => quote_spanned!(span=> ::abide::__private::macro_support::at_await(&*self)),
-        };
+        let support = quote_spanned!(span=> ::abide::__private::macro_support);
+        let hand_over = self.hand_over(base, span);
         let rewritten = if is_streaming_step(base) && borrows_only_streamed_logs(base) {
             quote_spanned!(span=> #(#attrs)* {
-                #hand_over;
+                #hand_over
                 match #base.await {
                     __abide_result => {
-                        ::abide::__private::macro_support::after_streaming(&*self);
+                        if __abide_seen {
+                            #support::after_streaming(&*self);
+                        }
                         __abide_result
                     }
                 }
             })
         } else if borrows_self(base) {
-            quote_spanned!(span=> #(#attrs)* { #hand_over; #base.await })
+            let borrower = borrows::borrower(base);
+            let later_fields = &self.later_fields;
+            // The result may still borrow `self`, so no generated code may read the state after the `.await`.
+            quote_spanned!(span=> #(#attrs)* {
+                #hand_over
+                let __abide_borrow = __abide_seen.then(|| #support::begin_borrow(#borrower, #later_fields));
+                #base.await
+            })
         } else {
             // A `match` keeps the operand's temporaries alive as long as `.await` would.
             quote_spanned!(span=> #(#attrs)* match ::core::future::IntoFuture::into_future(#base) {
                 __abide_operation => {
-                    #hand_over;
+                    #hand_over
                     let __abide_result = __abide_operation.await;
-                    ::abide::__private::macro_support::after_await();
+                    if __abide_seen {
+                        #support::after_await();
+                    }
                     __abide_result
                 }
             })
@@ -89,6 +124,8 @@ impl<'a> Visit<'a> for AwaitSearch {
     fn visit_expr_await(&mut self, _: &'a ExprAwait) {
         self.found = true;
     }
+
+    fn visit_expr_async(&mut self, _: &'a ExprAsync) {}
 }
 
 /// Whether the value of `operand` may borrow all of `self`, or a part of it mutably.
@@ -185,7 +222,7 @@ mod tests {
             (quote!(cx.timeout(SECOND, select(Box::pin(#step), stop))), false),
         ] {
             let mut body: Block = parse_quote!({ #operand.await });
-            rewrite(&mut body);
+            rewrite(&mut body, &BodyOwner::Handler);
             assert_eq!(quote!(#body).to_string().contains("after_streaming"), reads_self, "{operand}");
         }
     }

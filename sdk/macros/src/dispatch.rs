@@ -35,7 +35,7 @@ impl HandlerMethod {
         let is_stream = stream::rewrite(&mut signature)?;
         let context_calls = outline::context_calls(method);
         if signature.shape == Shape::ExclusiveFlow {
-            awaits::rewrite(&mut method.block);
+            awaits::rewrite(&mut method.block, &awaits::BodyOwner::Handler);
         }
         if signature.is_flow() {
             // A flow is `async` by definition, also when it does not wait.
@@ -209,7 +209,9 @@ impl HandlerMethod {
             let answered = stream::answer(name, &self.signature.returns, &quote!(#entity::#ident(&#receiver, cx)));
             return quote!(#(#[cfg(#conditions)])* #pattern => { #answered });
         }
-        let read = self.read_argument();
+        let replayed = self.signature.argument.as_ref().filter(|_| self.signature.is_flow());
+        let mut read = replayed.map(|argument| outline::add_defaults(&argument.ty)).unwrap_or_default();
+        read.extend(self.read_argument());
         let pass = self.signature.argument.is_some().then(|| quote!(, argument));
         let wait = self.signature.is_flow().then(|| quote!(.await));
         let mutable = matches!(self.signature.shape, Shape::ExclusiveTurn | Shape::ExclusiveFlow).then(|| quote!(mut));

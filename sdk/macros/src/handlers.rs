@@ -8,7 +8,7 @@ use syn::{Error, ImplItem, ImplItemFn, ItemImpl, PathArguments, Result, Type, pa
 use crate::dispatch::{HandlerMethod, check_run, implementation};
 use crate::kept::KeptArgs;
 use crate::namesakes::Namesakes;
-use crate::{client, kept, options};
+use crate::{client, helper, kept, options};
 
 pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStream> {
     let kept = kept_options(options)?;
@@ -19,7 +19,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     let mut faults = Faults(None);
     let namesakes = Namesakes::of(&item);
     let mut assertions = TokenStream::new();
-    for method in item.items.iter_mut().filter_map(method) {
+    for method in item.items.iter_mut().filter_map(method).filter(|method| !helper::is_marked(method)) {
         if let Some(assertion) = namesakes.plain_method(method) {
             assertions.extend(assertion);
             continue;

@@ -15,6 +15,7 @@ mod client;
 mod dispatch;
 mod entity;
 mod handlers;
+mod helper;
 mod index_value;
 mod indexes;
 mod kept;
@@ -37,7 +38,7 @@ use proc_macro::TokenStream;
 /// `Serialize`, `Deserialize` and `Default` are derived unless you derive them; put your derives below `#[object]`. An
 /// `impl Default` in the same module replaces the derive, and sets the state of new keys.
 ///
-/// A write is refused if a field would load as another value. A field is stored even if `skip_serializing_if` omits it.
+/// A write is refused if a field would not load. A field is stored even if `skip_serializing_if` omits it.
 /// Fields with `skip` or `skip_serializing` are not state.
 ///
 /// # Options
@@ -141,7 +142,7 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 /// | services | `fn h(&self, cx: &mut Turn, …)` | turn |
 ///
 /// A handler takes at most one argument. It is fallible when the last name of its return type ends with `Result`; the
-/// error has to implement `HandlerError`. Methods without a context are left alone.
+/// error has to implement `HandlerError`. A method without a context is no handler, and neither is a [`macro@helper`].
 ///
 /// A client can watch any shared turn of a key. A shared turn without an argument that returns `&Log<T>` publishes that
 /// log as a stream. Its typed client takes the index of the first wanted entry and returns a `LogPage<T>`.
@@ -165,6 +166,20 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn handlers(options: TokenStream, item: TokenStream) -> TokenStream {
     handlers::expand(options.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into()
+}
+
+/// Marks a method that is a part of a handler. Clients cannot call it.
+///
+/// In an `async fn` with `&mut self`, changes of `self` commit at each `.await`, and `cx.save()` works as in the handler.
+/// Without the attribute, they commit only after the method has returned.
+///
+/// A helper may have any arguments, generics and result, and may call other helpers. It belongs in any `impl` block of
+/// the object or workflow, with or without `#[handlers]`. It commits nothing inside a step, or on a copy of the object.
+///
+/// Flows in flight continue when a plain method gets the attribute.
+#[proc_macro_attribute]
+pub fn helper(options: TokenStream, item: TokenStream) -> TokenStream {
+    helper::expand(options.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into()
 }
 
 /// Lets an index sort an enum without fields, or a newtype.

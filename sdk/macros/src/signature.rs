@@ -161,7 +161,7 @@ fn shape(method: &ImplItemFn, exclusive: bool, context: Context, mutable: bool, 
         (false, Context::Read, false, true) => "a shared turn takes `cx: &Read`",
         (false, Context::Turn, _, false) => "a turn takes `cx: &mut Turn`",
         (true, Context::Flow, _, false) => {
-            "a flow takes `cx: &mut Flow`; a helper function goes into an `impl` block without `#[handlers]`"
+            "a flow takes `cx: &mut Flow`; mark a method that is no handler with `#[abide::helper]`"
         }
     };
     Err(Error::new(span, message))

@@ -5,6 +5,7 @@
 
 mod backlogs;
 mod batches;
+mod blocking_steps;
 mod callers;
 mod change_table;
 mod changed_entries;
@@ -22,6 +23,7 @@ mod eager_steps;
 mod embedded;
 mod ended_flows;
 mod erasure;
+mod helpers;
 mod indexes;
 mod inspection;
 mod limits;

@@ -77,7 +77,7 @@ fn save_past_the_state_limit_is_refused_alike_in_every_replay() {
     });
 }
 
-/// A helper has no access to the state, so its save judges no size.
+/// A function has no access to the state, so its save judges no size.
 async fn save_in_helper(cx: &Flow) -> Result<(), Terminal> {
     cx.save().await
 }

@@ -1,14 +1,17 @@
 //! State shared by an attempt's operations: the journal left to replay, the issued commands and the awaited results.
 
 mod acquires;
+mod borrows;
 mod causes;
 mod conversion;
 mod cursor;
+mod defaults;
 mod eager;
 mod entries;
 mod failures;
 mod foreign;
 mod gates;
+mod helpers;
 mod history;
 mod inner;
 mod mistakes;
@@ -53,12 +56,15 @@ use crate::json::ValueType;
 use crate::random::Random;
 use crate::retry::RetryPolicy;
 use crate::service::{HandlerResult, Kind};
+use borrows::ObjectBorrow;
 use cursor::{JournalCursor, RecordedCommand};
+pub(crate) use defaults::JournaledValue;
 pub(crate) use eager::StartCondition;
 use entries::FlowEntries;
 use failures::StepFailures;
 use gates::Gates;
 pub use gates::RehearsalReport;
+pub(crate) use helpers::ObjectAddress;
 use inner::InnerCommands;
 use mistakes::FlowMistakes;
 use observation::Observation;
@@ -117,11 +123,17 @@ pub(crate) struct Replay {
     ops: Operations,
     outgoing: Outgoing,
     state: StateTracker,
+    /// The value that the handler runs on.
+    object: Option<ObjectAddress>,
+    /// The latest borrow since the state was last seen.
+    object_borrow: Option<ObjectBorrow>,
     entries: FlowEntries,
     steps: StepStarts,
-    /// The number of values with a loss since [`Replay::allocate_completion`]. It tells them apart, because accepted
+    /// The number of refused or changed values since [`Replay::allocate_completion`]. It tells them apart, because accepted
     /// entries and signals have no completion id.
     losses: u32,
+    /// The service that warnings name.
+    pub(crate) service: Option<std::sync::Arc<dyn crate::service::Executable>>,
     occurrences: StepOccurrences,
     current_step: Option<StepExecution>,
     mistakes: FlowMistakes,
@@ -176,9 +188,12 @@ impl Replay {
             ops: Operations::new(),
             outgoing: Outgoing::default(),
             state: StateTracker::new(start.fields),
+            object: None,
+            object_borrow: None,
             entries: FlowEntries::default(),
             steps: StepStarts::default(),
             losses: 0,
+            service: None,
             occurrences: StepOccurrences::default(),
             current_step: None,
             mistakes: FlowMistakes::default(),
@@ -450,6 +465,9 @@ impl Replay {
 
     /// Takes an operation's result and its position in the order of reveals, or registers `waker`.
     pub(crate) fn poll_op(&mut self, id: OpId, waker: &Waker) -> Option<(u64, OpResult)> {
+        if self.object_borrow.is_some() {
+            self.check_wait_in_borrow(id);
+        }
         let (order, result) = self.ops.poll(id, waker)?;
         self.mistakes.is_at_rest = false;
         self.permits.live.completed(id, result.is_ok());

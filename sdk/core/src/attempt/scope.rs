@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use super::replay::Replay;
+use super::replay::{ObjectAddress, Replay};
 use crate::entity::Entity;
 use crate::json::ValueType;
 use crate::state::capture::{capture, capture_write, save};
@@ -33,29 +33,69 @@ impl Drop for Scope {
 
 /// Journals the changes of `entity` since the last call, before the operation that is about to be awaited.
 ///
-/// `#[handlers]` calls it at every `.await` in the body of an `async fn (&mut self, …)`. Outside of an attempt it does
+/// `#[handlers]` does this at every `.await` in the body of an `async fn (&mut self, …)`. Outside of an attempt it does
 /// nothing.
 pub fn at_await<T: Entity>(entity: &T) {
-    let Some(replay) = CURRENT.with_borrow(Clone::clone) else { return };
-    let replaying = replay.borrow().is_replaying();
-    let _offer = replay.borrow().offer_seen();
-    let state = capture_write(replaying, || save(entity));
-    let mut replay = replay.borrow_mut();
-    replay.stage_state(state);
-    replay.settle();
-    replay.saw_all();
+    hand_over(entity, AwaitOperand::Other, None);
 }
 
-/// Like [`at_await`], for an operand that may be [`crate::Flow::save`]. That operation returns a refusal of the state.
-pub fn at_save<T: Entity>(entity: &T) {
-    let Some(replay) = current().filter(|replay| replay.borrow().is_saving()) else { return at_await(entity) };
+/// The operand of an `.await`, as far as its syntax shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AwaitOperand {
+    /// It may be [`crate::Flow::save`], which returns a refusal of the state.
+    Save,
+    /// A refusal of the state ends the flow.
+    Other,
+}
+
+/// Like [`at_await`], in a handler or the named `helper`. Returns whether the attempt has taken the state.
+pub fn hand_over<T: Entity>(entity: &T, operand: AwaitOperand, helper: Option<&str>) -> bool {
+    let Some(replay) = current() else { return false };
+    if helper.is_some() && (is_in_step() || !replay.borrow().writes_object(ObjectAddress::of(entity))) {
+        return false;
+    }
     let replaying = replay.borrow().is_replaying();
     let _offer = replay.borrow().offer_seen();
     let state = capture_write(replaying, || save(entity));
     let mut replay = replay.borrow_mut();
-    replay.stage_save(state);
+    if let Ok((fields, report)) = &state {
+        replay.check_borrow(fields);
+        if helper.is_some_and(|helper| !replay.commits_in_helper(helper, fields, report)) {
+            return false;
+        }
+    }
+    if operand == AwaitOperand::Save && replay.is_saving() {
+        replay.stage_save(state);
+    } else {
+        replay.stage_state(state);
+    }
     replay.settle();
     replay.saw_all();
+    true
+}
+
+/// Marks an `.await` whose operand borrows the object, until it is dropped.
+#[derive(Debug)]
+pub struct BorrowGuard {
+    later_fields: Option<&'static [&'static str]>,
+}
+
+/// Records that `borrower` holds the object. The caller may change `later_fields` afterwards, or any field with `None`.
+#[must_use]
+pub fn begin_borrow(borrower: Option<&'static str>, later_fields: Option<&'static [&'static str]>) -> BorrowGuard {
+    if let Some((replay, borrower)) = journaling().zip(borrower) {
+        replay.borrow_mut().begin_borrow(borrower);
+    }
+    BorrowGuard { later_fields }
+}
+
+impl Drop for BorrowGuard {
+    fn drop(&mut self) {
+        // A flow may be dropped while its thread exits.
+        if let Ok(Some(replay)) = CURRENT.try_with(|current| current.borrow().clone()) {
+            replay.borrow_mut().end_borrow(self.later_fields);
+        }
+    }
 }
 
 /// Returns whether this thread is polling a flow that has journal entries left to replay.

@@ -42,6 +42,10 @@ impl EagerWindow {
         self.is_enabled = option.is_some_and(|value| value == "true");
     }
 
+    pub(super) fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
     pub(super) fn is_open(&self) -> bool {
         self.is_enabled
             && !self.is_closed

@@ -7,24 +7,29 @@
 //! The entry of a gate uses no completion id and is not among the replayed commands, so code without the gate ignores
 //! it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::rc::Rc;
 
 use abide_model::collection::CollectionId;
-use abide_model::protocol::{Code, Failure, PlainCommand, RawMessage};
+use abide_model::protocol::{Code, Failure, PlainCommand, RawMessage, SetState, Value};
+use bytes::Bytes;
 
 use super::{JournalCursor, Outgoing, RecordedCommand, Replay};
 use crate::attempt::Attempt;
 use crate::state::rules::StateLevel;
 
+/// The payload of a gate that may have a value. Its name has the same tag as that of a [`PlainCommand`].
+type ValuedGate = SetState;
+
 #[derive(Default)]
 pub(super) struct Gates {
-    /// The names in the journal.
-    recorded: BTreeSet<String>,
+    /// The names in the journal with their first index. It is `u32::MAX` after [`Replay::open_gate_here`].
+    recorded: BTreeMap<String, u32>,
+    /// The values under each of these names, in journal order.
+    values: BTreeMap<String, Vec<Bytes>>,
     /// The gates that the code has evaluated, and whether they are open.
     evaluated: BTreeMap<String, bool>,
-    /// The journal index of [`KEY_ORDER_GATE`]. It is `u32::MAX` if this attempt has opened it.
-    key_order: Option<u32>,
 }
 
 /// Ranges of maps after this entry have the order of their key type. Earlier builds read them in stored order.
@@ -33,37 +38,19 @@ const KEY_ORDER_GATE: &str = "$abide.key order";
 const STORED_BOUNDS_GATE: &str = "$abide.stored bounds";
 
 impl Gates {
-    fn restore(&mut self, name: String, index: u32) {
-        if name == KEY_ORDER_GATE {
-            self.key_order.get_or_insert(index);
-        }
-        self.recorded.insert(name);
-    }
-
     /// Returns whether gate `name` is open. The first answer holds for the whole attempt, so a gate in a loop stays
     /// closed after the replay has ended.
     fn pass(&mut self, name: &str, journal: &JournalCursor, outgoing: &mut Outgoing) -> bool {
         if let Some(is_open) = self.evaluated.get(name) {
             return *is_open;
         }
-        let is_recorded = self.recorded.contains(name);
+        let is_recorded = self.recorded.contains_key(name);
         let is_open = is_recorded || !journal.is_replaying();
         if is_open && !is_recorded {
             outgoing.defer(gate_message(name));
         }
         self.evaluated.insert(name.to_owned(), is_open);
         is_open
-    }
-
-    fn has_key_order_before(&self, index: u32) -> bool {
-        self.key_order.is_some_and(|gate| gate < index)
-    }
-
-    fn open_key_order(&mut self, outgoing: &mut Outgoing) {
-        if self.key_order.is_none() {
-            self.key_order = Some(u32::MAX);
-            outgoing.defer(gate_message(KEY_ORDER_GATE));
-        }
     }
 }
 
@@ -74,9 +61,25 @@ fn gate_message(name: &str) -> RawMessage {
 impl Replay {
     pub(super) fn restore_gate(&mut self, command: &RecordedCommand) -> Result<(), String> {
         let whole = self.journal.load(command).map_err(|failure| failure.message)?;
-        let gate: PlainCommand = whole.message.decode().map_err(|error| error.to_string())?;
-        self.gates.restore(gate.name, command.index);
+        let gate: ValuedGate = whole.message.decode().map_err(|error| error.to_string())?;
+        if let Some(value) = gate.value {
+            self.gates.values.entry(gate.name.clone()).or_default().push(value.content);
+        }
+        self.gates.recorded.entry(gate.name).or_insert(command.index);
         Ok(())
+    }
+
+    /// Opens a gate that holds only for the rest of the journal, unless it is open already.
+    pub(super) fn open_gate_here(&mut self, name: &str) {
+        if !self.gates.recorded.contains_key(name) {
+            self.gates.recorded.insert(name.to_owned(), u32::MAX);
+            self.record_gate(name);
+        }
+    }
+
+    /// Returns whether the journal has gate `name` before its next command.
+    pub(super) fn is_past_gate(&self, name: &str) -> bool {
+        self.gates.recorded.get(name).is_some_and(|index| *index < self.journal.next_index())
     }
 
     /// Returns whether a range is sorted by its key type. Unlike a user's gate, it opens at the end of an old journal.
@@ -85,32 +88,46 @@ impl Replay {
     /// because the map has no rows or the stored bounds are inverted.
     pub(crate) fn sorts_keys(&mut self, read: Option<CollectionId>) -> bool {
         if self.is_replaying() {
-            let is_past_gate = self.gates.has_key_order_before(self.journal.next_index());
+            let is_past_gate = self.is_past_gate(KEY_ORDER_GATE);
             // A read that the journal lacks is new code.
             return is_past_gate || read.is_some_and(|id| !self.has_read_range(id));
         }
         // An earlier build may take the flow over, and would replay the range in stored order.
-        if self.gates.key_order.is_none() && self.state_rules() == StateLevel::BeforeLevel13 {
+        if !self.gates.recorded.contains_key(KEY_ORDER_GATE) && self.state_rules() == StateLevel::BeforeLevel13 {
             return false;
         }
-        self.gates.open_key_order(&mut self.outgoing);
+        self.open_gate_here(KEY_ORDER_GATE);
         true
     }
 
     /// See [`STORED_BOUNDS_GATE`]. The gate opens only once no earlier build can take the flow over.
     pub(crate) fn follows_stored_bounds(&mut self) -> bool {
         let may_open = !self.state_rules().is_before_level_14();
-        (may_open || self.gates.recorded.contains(STORED_BOUNDS_GATE)) && self.pass_gate(STORED_BOUNDS_GATE)
+        (may_open || self.gates.recorded.contains_key(STORED_BOUNDS_GATE)) && self.pass_gate(STORED_BOUNDS_GATE)
     }
 
     /// Returns the rest of the name of a recorded gate that starts with `prefix`.
     pub(super) fn recorded_gate(&self, prefix: &str) -> Option<&str> {
-        self.gates.recorded.iter().find_map(|name| name.strip_prefix(prefix))
+        self.gates.recorded.keys().find_map(|name| name.strip_prefix(prefix))
     }
 
     /// Journals a decision that a replay cannot derive.
     pub(super) fn record_gate(&mut self, name: &str) {
         self.outgoing.defer(gate_message(name));
+    }
+
+    /// Returns the values that earlier attempts have journaled under `name`.
+    pub(super) fn gate_values(&self, name: impl Display) -> Vec<Bytes> {
+        if self.gates.values.is_empty() {
+            return Vec::new();
+        }
+        self.gates.values.get(&name.to_string()).cloned().unwrap_or_default()
+    }
+
+    /// Journals a value that a replay cannot derive. The next step may use it, so it waits for the commit.
+    pub(super) fn record_gate_value(&mut self, name: impl Display, content: Bytes) {
+        let gate = ValuedGate { name: name.to_string(), value: Some(Value { content }), key: Bytes::new() };
+        self.outgoing.emit_alone(RawMessage::new(Code::GATE, &gate));
     }
 
     /// Returns whether the flow takes the new path at gate `name`.

@@ -1,4 +1,4 @@
-//! Detects code that works in one attempt and would break in a replay.
+//! Detects code that works in one attempt and would break in a replay, or that cannot commit its changes.
 //!
 //! A mistake is only reported. The flow continues, because it succeeds if it is never replayed.
 
@@ -47,6 +47,21 @@ pub(super) enum FlowMistake {
          or collect its stream, before other operations"
     )]
     UnpolledStep,
+    #[error(
+        "`{rust_type}` has a random default that cannot be journaled, so a replay sees another value: set the member \
+         with `cx.random_u128` or `cx.now`"
+    )]
+    RandomDefault { rust_type: &'static str },
+    #[error(
+        "{borrower} changes `{field}` and awaits, but its changes commit only after it returns: make it a method of \
+         the object with `#[abide::helper]`"
+    )]
+    ChangeInBorrow { borrower: &'static str, field: String },
+    #[error(
+        "`cx.save()` saves nothing in {borrower}: make it a `&mut self` method of the object with `#[abide::helper]`, \
+         or remove the call"
+    )]
+    SaveInBorrow { borrower: &'static str },
 }
 
 #[derive(Default)]

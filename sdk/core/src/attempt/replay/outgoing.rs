@@ -70,6 +70,12 @@ impl Outgoing {
         self.emitted.push(message);
     }
 
+    /// Emits `message` without the deferred ones, because it does not commit the flow to a path.
+    pub(super) fn emit_alone(&mut self, message: RawMessage) {
+        self.window.close();
+        self.emitted.push(message);
+    }
+
     pub(super) fn removal_mut(&mut self) -> &mut Removal {
         &mut self.removal
     }
@@ -130,6 +136,10 @@ impl Outgoing {
 
     pub(super) fn configure_window(&mut self, service: &ServiceDescriptor, handler: usize) {
         self.window.configure(service, handler);
+    }
+
+    pub(super) fn has_eager_steps(&self) -> bool {
+        self.window.is_enabled()
     }
 
     /// Makes eager steps wait until all commands are durable.

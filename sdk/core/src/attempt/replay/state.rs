@@ -52,8 +52,9 @@ pub(super) struct StateTracker {
     /// Fields whose initial value is in the journal. A shared flow records all of them at once and sets `introduced`.
     recorded: BTreeSet<String>,
     introduced: bool,
-    /// Whether a key without state gets its defaults although the flow has changed nothing.
-    creates_object: bool,
+    /// A workflow stores its defaults without a change, so its indexes list it while it waits. An object without state
+    /// does not, because it may have been deleted.
+    is_workflow: bool,
     /// The NaN and infinities in the struct as it was loaded.
     non_finite: NonFiniteFields,
     save: SavePhase,
@@ -70,6 +71,14 @@ impl StateTracker {
     /// Starts from the state as applied now. [`Replay::restore_state`] undoes the flow's own changes in it.
     pub(super) fn new(fields: Fields) -> Self {
         Self { stored: fields, ..Self::default() }
+    }
+
+    pub(super) fn seen(&self) -> &Fields {
+        &self.seen
+    }
+
+    pub(super) fn collections(&self) -> &[CollectionHandle] {
+        &self.seen_report.collections
     }
 
     /// Returns the commands that store `fields`.
@@ -135,7 +144,7 @@ impl StateTracker {
     /// Leaves exactly those refusals in `report` that this write causes.
     fn judge_write(&self, fields: &Fields, report: &mut StateReport) {
         if let Some(code) = &self.code {
-            report.accept_prepared(code.service.as_ref(), fields);
+            report.warn_of_changes(code.service.as_ref(), fields);
         }
         report.tolerate_stored(&self.seen_report, |field| self.seen.get(field) == fields.get(field));
         if let Some(field) = self.lost_non_finite(fields, report) {
@@ -154,11 +163,11 @@ impl StateTracker {
     }
 
     /// Returns whether the stored fields may lack a default, a migration or a record.
-    fn is_upgrade_due(&self) -> bool {
+    pub(super) fn is_upgrade_due(&self) -> bool {
         let has_migration = self.code.as_ref().is_some_and(|code| code.layout.migrate.is_some());
         self.rules >= StateLevel::Level14
             && self.writer.is_none()
-            && (self.creates_object || !self.stored.is_empty())
+            && (self.is_workflow || !self.stored.is_empty())
             && (has_migration || self.seen != self.stored)
     }
 }
@@ -194,7 +203,7 @@ impl Replay {
         (self.state.seen, self.state.seen_report) = capture(false, || instance.fields())?;
         let layout = instance.layout();
         self.state.code = Some(StateCode { service: Arc::clone(service), layout });
-        self.state.creates_object = service.descriptor().kind == Kind::Workflow;
+        self.state.is_workflow = service.descriptor().kind == Kind::Workflow;
         self.state.non_finite = self.state.seen_report.non_finite_fields();
         if self.entries.has_writes() {
             let read_ids = |stored: &Fields| {
@@ -205,11 +214,6 @@ impl Replay {
             self.ignore_collections(removed);
         }
         Ok(())
-    }
-
-    /// Makes the next save store the defaults of a new key. A flow that fails without a change must leave no object.
-    pub(in crate::attempt) fn create_object(&mut self) {
-        self.state.creates_object = true;
     }
 
     pub(in crate::attempt) fn set_state_rules(&mut self, rules: StateLevel) {

@@ -9,7 +9,7 @@ use super::StateTracker;
 use crate::attempt::replay::Replay;
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::service::{Fields, StateError};
-use crate::state::capture::StateReport;
+use crate::state::capture::{StateReport, refused_write};
 use crate::wire::Encoded;
 
 /// Most bytes that a command needs for a message beside its payload.
@@ -97,6 +97,7 @@ impl Replay {
 
     pub(crate) fn begin_save(&mut self) {
         self.state.save = SavePhase::Begun;
+        self.note_save_in_borrow();
     }
 
     pub(in crate::attempt) fn is_saving(&self) -> bool {
@@ -148,9 +149,10 @@ impl Replay {
         }
         let of_entries: Vec<_> = report.collections.iter().filter_map(|it| it.lock().take_refusal()).collect();
         of_entries.into_iter().next().or_else(|| {
-            let failure = report.refusal(|field| self.allowed_non_finite(field, fields))?;
-            let refused = Encoded { loss: Some(failure.message.clone()), ..Encoded::default() };
-            self.admit_stored(refused).is_err().then_some(failure)
+            let loss = report.refusal(|field| self.allowed_non_finite(field, fields)).map(|failure| failure.message);
+            // The save takes the next completion id, so a recorded refusal with that id is its own.
+            let state = Encoded { loss, is_changed: self.is_replaying(), ..Encoded::default() };
+            self.admit_stored(state).err().map(|message| Failure { message, ..refused_write("") })
         })
     }
 }

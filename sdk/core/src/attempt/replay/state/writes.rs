@@ -3,6 +3,7 @@
 //! Another build may have recorded the writes. They match if today's struct reads the same values from them, whatever
 //! their names and members.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use abide_model::protocol::{Code, GetEagerState, RawMessage, SetState, StateKeyCommand};
@@ -91,17 +92,35 @@ impl ReplayedState<'_> {
     /// Returns the largest number of `writes` that lead to this state, or `None` if no number does.
     pub(super) fn matching(&self, writes: &[RecordedWrite]) -> Option<usize> {
         let literal = self.literal(writes).count();
-        let covers = self.changed.iter().all(|field| writes[..literal].iter().any(|write| write.field == *field));
+        // A value that loads as another one needs no write when a flow assigns it again.
+        let is_stored = |field: &String| self.stored.get(field).is_some_and(|json| self.has(field, Some(json)));
+        let is_written = |field: &String| writes[..literal].iter().any(|write| write.field == *field);
+        let covers = self.changed.iter().all(|field| is_written(field) || is_stored(field));
         if covers && literal == writes.len() {
             return Some(literal);
         }
         let unstable = self.unstable_fields();
+        let copy = LazyCell::new(|| (self.load)(self.fields).unwrap_or_else(|| self.fields.clone()));
         let is_match = |count: &usize| {
             let Some(read) = self.read_after(&writes[..*count]) else { return false };
-            self.differences(&read).iter().all(|field| unstable.contains(field))
+            let is_copy = |field: &String| self.changed.contains(field) && self.reads_as_copy(field, &read, &copy);
+            self.differences(&read).iter().all(|field| unstable.contains(field) || is_copy(field))
         };
+        // Such a value looks unstable at later awaits, but only a further change replaces it.
+        let is_later = |RecordedWrite { field, value, .. }: &RecordedWrite| {
+            (unstable.contains(field) || self.changed.contains(field))
+                && is_stored(field)
+                && !self.has(field, value.as_ref())
+        };
+        let longest = writes.iter().position(is_later).unwrap_or(writes.len());
         let shortest = if covers { literal + 1 } else { 1 };
-        (shortest..=writes.len()).rev().find(is_match).or(covers.then_some(literal))
+        (shortest..=longest).rev().find(is_match).or(covers.then_some(literal))
+    }
+
+    /// Returns whether `field` loads as another value, and `read` has that value. A flow keeps the one that it assigned.
+    fn reads_as_copy(&self, field: &str, read: &Fields, copy: &Fields) -> bool {
+        let differs = |fields: &Fields| changed_fields(fields, copy, Some(&Sets::ALL)).contains(field);
+        differs(self.fields) && !differs(read)
     }
 
     /// Returns the leading `writes` that store a field as the struct encodes it now.
@@ -139,7 +158,11 @@ impl ReplayedState<'_> {
 }
 
 /// Returns the names of the fields that differ: by value with `sets`, otherwise by bytes.
-pub(super) fn changed_fields(before: &Fields, after: &Fields, sets: Option<&Sets>) -> BTreeSet<String> {
+pub(in crate::attempt::replay) fn changed_fields(
+    before: &Fields,
+    after: &Fields,
+    sets: Option<&Sets>,
+) -> BTreeSet<String> {
     let same = |old: &Bytes, new: &Bytes| sets.map_or_else(|| old == new, |sets| equivalent(old, new, sets));
     let gone = before.keys().filter(|field| !after.contains_key(*field));
     let set = after.iter().filter(|(field, new)| !before.get(*field).is_some_and(|old| same(old, new)));

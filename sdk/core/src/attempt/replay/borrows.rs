@@ -1,0 +1,94 @@
+//! Reports a plain method or an `async` block that waits while it cannot commit its changes.
+//!
+//! The attempt cannot read an object that such code borrows, so it uses three kinds of evidence:
+//!
+//! | evidence | time of the report |
+//! |---|---|
+//! | A collection has changes. The attempt shares its handle. | the wait |
+//! | The code has called `cx.save()`. | its next wait |
+//! | A field has changed, and the callers do not name it afterwards. | the next `.await` that sees the state |
+//!
+//! A helper passes the state before it waits, which ends the borrow without a report.
+
+use super::mistakes::FlowMistake;
+use super::state::writes::changed_fields;
+use super::{OpId, Replay};
+use crate::collection::handle::CollectionHandle;
+use crate::service::Fields;
+
+pub(super) struct ObjectBorrow {
+    borrower: &'static str,
+    has_waited: bool,
+    has_returned: bool,
+    /// The operation of the borrower's latest `cx.save()`.
+    save: Option<OpId>,
+    /// The fields that its callers may have changed since it returned.
+    later_fields: Vec<&'static str>,
+}
+
+impl Replay {
+    pub(in crate::attempt) fn begin_borrow(&mut self, borrower: &'static str) {
+        self.object_borrow = Some(ObjectBorrow {
+            borrower,
+            has_waited: false,
+            has_returned: false,
+            save: None,
+            later_fields: Vec::new(),
+        });
+    }
+
+    /// Records the return to one caller, which may change any field if `later_fields` is `None`.
+    pub(in crate::attempt) fn end_borrow(&mut self, later_fields: Option<&[&'static str]>) {
+        match (&mut self.object_borrow, later_fields) {
+            (Some(borrow), Some(later_fields)) if borrow.has_waited => {
+                borrow.has_returned = true;
+                borrow.later_fields.extend(later_fields);
+            }
+            _ => self.object_borrow = None,
+        }
+    }
+
+    pub(super) fn note_save_in_borrow(&mut self) {
+        if let Some(borrow) = &mut self.object_borrow {
+            borrow.save = Some(self.ops.begun());
+        }
+    }
+
+    pub(super) fn check_wait_in_borrow(&mut self, op: OpId) {
+        let Some(borrow) = self.object_borrow.as_mut().filter(|borrow| !borrow.has_returned) else { return };
+        borrow.has_waited = true;
+        let borrower = borrow.borrower;
+        let changed = self.state.collections().iter().map(CollectionHandle::lock).find(|state| state.is_due());
+        let changed = changed.and_then(|state| state.field.clone());
+        // A save between eager steps has a purpose without any change.
+        let is_barrier = self.outgoing.has_eager_steps() && !self.ops.has_outstanding();
+        let mistake = match changed {
+            Some(field) => FlowMistake::ChangeInBorrow { borrower, field },
+            None if !is_barrier && borrow.save.is_some_and(|save| save != op) => FlowMistake::SaveInBorrow { borrower },
+            None => return,
+        };
+        self.object_borrow = None;
+        self.report(mistake);
+    }
+
+    /// Reports a change in `fields` that only the latest borrower can have made.
+    #[inline]
+    pub(in crate::attempt) fn check_borrow(&mut self, fields: &Fields) {
+        if let Some(borrow) = self.object_borrow.take().filter(|borrow| borrow.has_returned)
+            && let Some(field) = self.field_changed_by(&borrow, fields)
+        {
+            self.report(FlowMistake::ChangeInBorrow { borrower: borrow.borrower, field });
+        }
+    }
+
+    fn field_changed_by(&self, borrow: &ObjectBorrow, fields: &Fields) -> Option<String> {
+        // serde may store such a field under any other name.
+        if borrow.later_fields.iter().any(|field| !fields.contains_key(*field)) {
+            return None;
+        }
+        let is_collection =
+            |field: &String| self.state.collections().iter().any(|it| it.lock().field.as_ref() == Some(field));
+        let mut changed = changed_fields(self.state.seen(), fields, None).into_iter();
+        changed.find(|field| !borrow.later_fields.contains(&field.as_str()) && !is_collection(field))
+    }
+}
