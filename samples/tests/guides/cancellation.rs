@@ -40,26 +40,32 @@ impl Airline {
 
 #[object]
 struct Trip {
-    booked: bool,
+    hotel: Option<String>,
 }
 
 #[handlers]
 impl Trip {
     // ANCHOR: undo
     async fn book(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
-        let hotel = cx.object::<Hotel>("ritz");
-        let booking = async {
-            hotel.hold(cx.key()).await?;
-            cx.object::<Airline>("main").issue().await.or_terminal()
-        };
-        if let Err(error) = booking.await {
+        let result = self.reserve(cx, "ritz").await;
+        if result.is_err()
+            && let Some(hotel) = self.hotel.take()
+        {
             // A further cancellation cannot interrupt a send.
-            hotel.release(cx.key()).send();
-            return Err(error);
+            cx.object::<Hotel>(hotel).release(cx.key()).send();
+            cx.save().await?;
         }
-        self.booked = true;
-        Ok(())
+        result
     }
+
+    // ANCHOR: helper
+    #[abide::helper]
+    async fn reserve(&mut self, cx: &Flow, hotel: &str) -> Result<(), Terminal> {
+        self.hotel = Some(hotel.to_owned());
+        cx.object::<Hotel>(hotel).hold(cx.key()).await?;
+        cx.object::<Airline>("main").issue().await.or_terminal()
+    }
+    // ANCHOR_END: helper
     // ANCHOR_END: undo
 
     // ANCHOR: timeout
@@ -119,6 +125,7 @@ async fn waiting_booking(world: &World) -> InvocationId {
     let booking = world.client().object::<Trip>("rome").book().send().await.unwrap();
     world.advance(HOUR).await;
     assert_eq!(world.state::<Hotel>("ritz").held.len(), 1);
+    assert_eq!(world.state::<Trip>("rome").hotel.as_deref(), Some("ritz"));
     booking.id
 }
 
@@ -147,6 +154,7 @@ async fn room_is_held_only_for_a_booked_trip(world: World) {
     let result = world.client().object::<Trip>("rome").book().await;
     world.settle().await;
     assert_eq!(world.state::<Hotel>("ritz").held.contains("rome"), result.is_ok());
+    assert_eq!(world.state::<Trip>("rome").hotel.is_some(), result.is_ok());
 }
 // ANCHOR_END: test
 
