@@ -38,7 +38,7 @@ use crate::containment::LaneKey;
 use crate::env::{BoundService, Env};
 use crate::event::{Fields, Queued, StartAttempt};
 use crate::port::{DirectCall, HostRequest, Job, Port, Refusal};
-pub(crate) use away::{AwayObject, AwayObjects};
+pub(crate) use away::{AwayObject, AwayObjects, SideVisit};
 use deployed::DeploymentWork;
 use ready::Ready;
 

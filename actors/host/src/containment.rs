@@ -3,20 +3,24 @@
 //! | file | duty |
 //! |---|---|
 //! | `marker` | shows other threads which user code a thread runs |
-//! | `watchdog` | samples the markers: reports slow code, holds stuck code and replaces its thread |
+//! | `watchdog` | samples the markers: reports slow code, replaces its thread and holds stuck code |
+//! | `stopwatch` | times a call without its waits for a processor |
 //! | `holds` | the holds that this node knows |
 //! | `slow` | the keys and handlers that stay off the shared threads |
 //! | `lanes` | the threads for those, and for checks of requests |
+//! | `blocking` | the threads for blocking steps |
 //! | `crashes` | the file that names the code which ended the process |
 //! | `memory` | finds the call that makes the process grow |
 //! | `warnings` | limits the log lines of each handler |
 
+mod blocking;
 mod crashes;
 mod holds;
 mod lanes;
 pub(crate) mod marker;
 mod memory;
 mod slow;
+mod stopwatch;
 mod warnings;
 pub(crate) mod watchdog;
 
@@ -51,6 +55,7 @@ struct ContainmentInner {
     holds: KnownHolds,
     slow: slow::SlowScopes,
     lanes: lanes::SideLanes,
+    blocking: blocking::ThreadPermits,
     crashes: CrashFile,
     warnings: warnings::WarningBudget,
     /// Apart from `watchdog`, because the report of a death must not wait for a thread that allocates.

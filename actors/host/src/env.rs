@@ -175,11 +175,11 @@ pub(crate) struct Env<P> {
     pub(crate) draining: Cell<bool>,
     /// Bytes of state that activated objects hold.
     pub(crate) memory: Rc<Cell<usize>>,
-    /// This thread's part of the gauge of active flows. A successor continues from it.
+    /// This thread's part of the gauge of active flows.
     pub(crate) flows_counted: Arc<AtomicUsize>,
     /// See [`Job::Activate`].
     pub(crate) loader: u32,
-    marker: Arc<Marker>,
+    pub(crate) marker: Arc<Marker>,
     /// Time in turns since [`Env::begin_slice`].
     slice: Cell<Duration>,
     shard: usize,

@@ -4,7 +4,6 @@
 //! The host creates its handles at startup, so install the process's recorder first. The inventory in `abide-engine`
 //! describes the metrics.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -25,6 +24,7 @@ const DIRECT_CALLS: &str = "abide_host_direct_calls_total";
 const TURN_SECONDS: &str = "abide_host_turn_seconds";
 const FLOWS_ACTIVE: &str = "abide_host_flows_active";
 const FLOW_ATTEMPTS: &str = "abide_host_flow_attempts_total";
+const FLOW_INTERRUPTIONS: &str = "abide_host_flow_interruptions_total";
 const FLOW_SUSPENSIONS: &str = "abide_host_flow_suspensions_total";
 const ATTEMPT_FAILURES: &str = "abide_host_attempt_failures_total";
 const SPECULATION_REJECTED: &str = "abide_host_speculation_rejected_total";
@@ -55,6 +55,7 @@ pub(crate) struct ShardMetrics {
     pub(crate) calls_refused: Counter,
     pub(crate) flows_active: Gauge,
     pub(crate) flow_attempts: Counter,
+    pub(crate) flow_interruptions: Counter,
     pub(crate) flow_suspensions: Counter,
     pub(crate) speculation_rejected: Counter,
     pub(crate) overloaded_object: Counter,
@@ -80,6 +81,7 @@ impl ShardMetrics {
             calls_refused: counter!(DIRECT_CALLS, "result" => "refused"),
             flows_active: gauge!(FLOWS_ACTIVE, "shard" => shard),
             flow_attempts: counter!(FLOW_ATTEMPTS),
+            flow_interruptions: counter!(FLOW_INTERRUPTIONS),
             flow_suspensions: counter!(FLOW_SUSPENSIONS),
             speculation_rejected: counter!(SPECULATION_REJECTED),
             overloaded_object: counter!(OVERLOADED, "bound" => "object"),
@@ -112,42 +114,21 @@ pub(crate) fn overloaded_mailbox() -> Counter {
 /// Handles of one service, by handler number.
 pub(crate) struct ServiceMetrics {
     turns: Vec<Histogram>,
-    names: Vec<String>,
-    /// The time of the last warning about a long turn.
-    warned_at: Cell<Option<Instant>>,
 }
-
-/// A longer turn causes a warning, because it delays the other objects of its thread.
-const TURN_LONG: Duration = Duration::from_millis(100);
-/// Minimum interval between warnings about long turns of one service.
-const TURN_WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 impl ServiceMetrics {
     pub(crate) fn new(service: &ServiceDescriptor) -> Self {
         let histogram = |handler: &str| histogram!(TURN_SECONDS, "service" => service.name.clone(), "handler" => handler.to_owned());
-        let names = service.handlers.iter().map(|handler| format!("{}/{}", service.name, handler.name)).collect();
         let turns = service.handlers.iter().map(|handler| histogram(&handler.name)).collect();
-        Self { turns, names, warned_at: Cell::new(None) }
+        Self { turns }
     }
 
-    /// Times a turn of a deployment. It blocks no thread, so a long one causes no warning.
     pub(crate) fn deployed_turn(&self, handler: usize) -> TurnTimer<'_> {
         TurnTimer { histogram: &self.turns[handler], begun: Instant::now() }
     }
 
     pub(crate) fn turn(&self, handler: usize, took: Duration) {
         self.turns[handler].record(took.as_secs_f64());
-        if took > TURN_LONG && self.warned_at.get().is_none_or(|warned_at| warned_at.elapsed() > TURN_WARNING_INTERVAL)
-        {
-            self.warned_at.set(Some(Instant::now()));
-            let handler = self.names[handler].as_str();
-            tracing::warn!(
-                handler,
-                ?took,
-                "a turn blocked its thread, and all objects there; make the handler an `async fn`, and wrap the slow call in \
-                 `tokio::task::spawn_blocking` inside `cx.run`"
-            );
-        }
     }
 }
 

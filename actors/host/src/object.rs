@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{self, Poll};
 
 use actix::{Actor, ActorFuture, AsyncContext, Context, Handler, Message, SpawnHandle};
@@ -164,6 +165,7 @@ impl<P: Port> ObjectActor<P> {
     fn run(&mut self, cx: &mut Context<Self>) {
         let now = Instant::now();
         self.activation.env().begin_slice();
+        self.activation.env().marker.has_activation.store(true, Ordering::Relaxed);
         self.activation.proceed(now);
         // A successor has the calls of an abandoned thread.
         while !self.activation.env().is_abandoned() {
@@ -186,6 +188,7 @@ impl<P: Port> ObjectActor<P> {
             }
             self.activation.handle(input, now);
         }
+        self.activation.env().marker.has_activation.store(false, Ordering::Relaxed);
         self.settle(cx);
     }
 

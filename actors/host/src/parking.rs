@@ -46,19 +46,24 @@ impl CallPark {
         call.responder.0 = ReplyPlace::Parked { park: self.clone(), slot };
     }
 
-    /// Removes all calls, in the order of their arrival. Their thread must be abandoned.
-    pub(crate) fn evacuate(&self) -> Vec<DirectCall> {
-        let mut calls: Vec<_> = self.0.lock().slots.iter_mut().filter_map(Option::take).collect();
+    /// Removes the calls in the order of their arrival, except the running one with the binary id `spared`. Their
+    /// thread must be abandoned.
+    pub(crate) fn evacuate(&self, spared: Option<&[u8]>) -> Vec<DirectCall> {
+        let leaves = |parked: &mut ParkedCall| !parked.has_begun || spared != Some(&parked.call.invoke.id[..]);
+        let mut calls: Vec<_> = self.0.lock().slots.iter_mut().filter_map(|slot| slot.take_if(leaves)).collect();
         calls.sort_unstable_by_key(|parked| parked.arrival);
         calls.into_iter().map(|parked| parked.call).collect()
     }
 
-    /// Refuses all calls of an abandoned side thread, because one of them would hang again.
+    /// Refuses all calls of a stuck thread, because one of them would hang again.
     pub(crate) fn refuse_stuck(&self) {
-        for call in self.evacuate() {
-            let failure =
-                Failure::coded(503, HANDLER_HELD, "this call was stuck, or its key was erased; nothing was accepted");
-            call.refuse(Refusal::Invalid(failure));
+        let text = "this call was stuck, or its key was erased; nothing was accepted";
+        self.refuse_all(&Refusal::Invalid(Failure::coded(503, HANDLER_HELD, text)));
+    }
+
+    pub(crate) fn refuse_all(&self, refusal: &Refusal) {
+        for call in self.evacuate(None) {
+            call.refuse(refusal.clone());
         }
     }
 

@@ -38,8 +38,12 @@ pub struct HostSettings {
     pub load_timeout: Duration,
     /// Time to wait for the threads at shutdown. A thread that blocks longer is detached.
     pub stop_timeout: Duration,
-    /// Time in one call of user code after which its key is held and its thread is replaced.
+    /// Time in one call of user code after which the other work of its thread moves, if that repeats no step.
+    pub move_after: Duration,
+    /// Time in one call of user code after which its key is held.
     pub stuck_after: Duration,
+    /// Minimum time that running steps wait for a blocked thread before they are repeated on another one.
+    pub repeat_after: Duration,
     pub containment: Containment,
     /// The default retry policy of handlers.
     pub retry: RetryPolicy,
@@ -80,7 +84,9 @@ impl Default for HostSettings {
             mirror: 256,
             load_timeout: Duration::from_secs(10),
             stop_timeout: Duration::from_secs(5),
-            stuck_after: Duration::from_secs(5),
+            move_after: Duration::from_secs(5),
+            stuck_after: Duration::from_secs(60),
+            repeat_after: Duration::from_secs(60),
             containment: Containment::default(),
             retry: RetryPolicy::default(),
             retention: Retention {
@@ -103,6 +109,11 @@ impl Default for HostSettings {
 }
 
 impl HostSettings {
+    /// Returns the time for which a call may block the running steps of other flows.
+    pub(crate) fn neighbour_wait(&self) -> Duration {
+        self.repeat_after.max(self.stuck_after)
+    }
+
     pub(crate) fn fault(&self) -> Option<&'static str> {
         [
             (self.partitions == 0, "partitions must be at least 1"),

@@ -5,6 +5,7 @@
 
 mod delayed;
 mod estate;
+mod late;
 mod loads;
 mod residents;
 pub(crate) mod thread;
@@ -36,7 +37,6 @@ use crate::event::{AttemptRef, HostEvent, StartAttempt};
 use crate::fault::AttemptFault;
 use crate::flow::{CHECK_INTERVAL, FlowPool, submit_in_background};
 use crate::object::{ObjectActor, ObjectInbox, Wake};
-use crate::parking::CallPark;
 use crate::port::{DirectCall, HostRequest, Job, Port, Refusal};
 use crate::rotation::GroupId;
 use crate::service::deployed::DeployedAttempts;
@@ -44,6 +44,7 @@ use crate::service::queue::{ReplicaState, StatelessTurn, TurnQueue};
 use crate::{authorize, service};
 use delayed::DelayedCalls;
 pub(crate) use estate::ShardEstate;
+use late::LateTurn;
 use loads::{LoadPermit, StoredLoads};
 use residents::{Resident, Residents};
 
@@ -65,7 +66,6 @@ pub(crate) enum Inbound {
 pub(crate) struct Shard<P: Port> {
     env: Rc<Env<P>>,
     estate: Arc<ShardEstate>,
-    calls: CallPark,
     /// The calls that the previous thread left.
     inherited: Vec<DirectCall>,
     objects: Residents<ActiveObject<P>>,
@@ -82,6 +82,8 @@ pub(crate) struct Shard<P: Port> {
     checking: bool,
     /// This node's latest leadership of each partition. Empty outside of [`Shard::route`].
     leaderships: BTreeMap<PartitionId, u64>,
+    /// Empty outside of [`Shard::route`].
+    late: Vec<LateTurn>,
     /// Closed when the shard has stopped.
     _running: tokio::sync::oneshot::Sender<()>,
 }
@@ -102,8 +104,7 @@ impl<P: Port> Shard<P> {
         env.loader = state.shards;
         env.flows_counted = Arc::clone(&estate.flows_counted);
         state.shards += 1;
-        let inherited = std::mem::take(&mut state.calls).evacuate();
-        let calls = state.calls.clone();
+        let inherited = std::mem::take(&mut state.inherited);
         drop(state);
         let env = Rc::new(env);
         // Without a watchdog, flows stay on this thread.
@@ -114,7 +115,6 @@ impl<P: Port> Shard<P> {
             delayed: DelayedCalls::default(),
             env,
             estate,
-            calls,
             inherited,
             objects: Residents::new(),
             sweeping: false,
@@ -124,6 +124,7 @@ impl<P: Port> Shard<P> {
             turns: Rc::default(),
             checking: false,
             leaderships: BTreeMap::new(),
+            late: Vec::new(),
             _running: running,
         }
     }
@@ -136,7 +137,8 @@ impl<P: Port> Shard<P> {
         }
         let estate = Arc::clone(&self.estate);
         let mut state = estate.state.lock();
-        state.exchange(&mut self.flows.set, &mut self.leaderships);
+        state.exchange(&mut self.flows.set, &mut self.leaderships, &mut self.late);
+        self.release_late();
         // Later calls must not overtake these.
         for call in self.delayed.take_due(self.env.holds()) {
             self.call(Box::new(call));
@@ -146,13 +148,31 @@ impl<P: Port> Shard<P> {
         estate.queued.loads.store(self.loads.waiting(), Ordering::Relaxed);
         self.plan_check(cx);
         self.plan_sweep(cx);
-        state.exchange(&mut self.flows.set, &mut self.leaderships);
+        state.exchange(&mut self.flows.set, &mut self.leaderships, &mut self.late);
         drop(state);
         self.turns.run(&self.env);
     }
 
-    /// Takes over the objects on side threads and the calls of the previous shard.
+    fn release_late(&mut self) {
+        if self.late.is_empty() {
+            return;
+        }
+        let calls: Vec<_> = self.late.iter().flat_map(|turn| turn.yield_object(self.env.holds())).collect();
+        for turn in self.late.extract_if(.., |turn| turn.is_over()) {
+            turn.release(&self.env);
+        }
+        for call in calls {
+            self.call(Box::new(call));
+        }
+    }
+
+    /// Takes over the objects on other threads and the calls of the previous shard.
     fn inherit(&mut self) {
+        for mut turn in std::mem::take(&mut self.late) {
+            let leadership = self.leadership(self.env.partition_of(&turn.site.key));
+            turn.reserve_object(&self.env, &self.estate.away, leadership);
+            self.late.push(turn);
+        }
         let all = self.estate.away.lock().clone();
         for (object, away) in all.into_iter().filter(|(_, away)| !away.has_ended()) {
             if let Some(service) = self.env.service(&object.service) {
@@ -165,7 +185,7 @@ impl<P: Port> Shard<P> {
     }
 
     fn call(&mut self, mut call: Box<DirectCall>) {
-        self.calls.park(&mut call);
+        self.env.marker.calls.park(&mut call);
         let Some(id) = call.invoke.id() else {
             return self.refuse(*call, Refusal::Invalid(Failure::new(400, "the invocation id is malformed")));
         };
@@ -264,7 +284,7 @@ impl<P: Port> Shard<P> {
             HostEvent::StateChanged { object } => self.send_active(&object, ActivationInput::StateChanged),
             HostEvent::Call(call) => self.call(call),
             HostEvent::Read { mut call, fields, collections } => {
-                self.calls.park(&mut call);
+                self.env.marker.calls.park(&mut call);
                 let leadership = self.leadership(call.partition);
                 let state = Some(ReplicaState { fields, collections });
                 self.turns.push(&self.env, StatelessTurn::Call { call, leadership, state });
@@ -291,6 +311,7 @@ impl<P: Port> Shard<P> {
         if !self.flows.contains(attempt.id)
             && !self.deployed.contains(attempt.id)
             && !self.estate.tickets.contains(attempt.id)
+            && self.late.iter().all(|turn| turn.id != attempt.id)
         {
             submit_in_background(&self.env, attempt.restart("moved to another thread, because this one is stuck", 0));
         }
@@ -302,9 +323,11 @@ impl<P: Port> Shard<P> {
         self.flows.abort_where(is_lost);
         self.deployed.abort_where(is_lost);
         self.estate.tickets.abort_where(is_lost);
+        self.late.iter().filter(|turn| is_lost(turn.id)).for_each(|turn| turn.abandon(&Refusal::NotLeader));
         self.delayed.refuse_partition(partition);
         self.loads.retain(|object| self.env.partition_of(&object.key) != partition);
         self.send_all(partition, || ActivationInput::Lost);
+        self.release_late();
     }
 
     /// Sends an input to all active objects of a partition.
@@ -446,7 +469,7 @@ impl<P: Port> Shard<P> {
 
     /// Sends events to the workers, and plans the next check while they have attempts or other work waits.
     fn plan_check(&mut self, cx: &mut Context<Self>) {
-        let has_waiters = !self.delayed.is_empty() || self.loads.waiting() > 0;
+        let has_waiters = !self.delayed.is_empty() || !self.late.is_empty() || self.loads.waiting() > 0;
         if (self.flows.flush() || has_waiters) && !std::mem::replace(&mut self.checking, true) {
             cx.run_later(CHECK_INTERVAL, |shard, cx| {
                 shard.checking = false;

@@ -309,7 +309,7 @@ pub const HANDLER_THREADS_MAX: u32 = 256;
 #[non_exhaustive]
 pub struct Handlers {
     /// Number of handler threads, up to 256. 0 means one per two processors. A handler that blocks its thread stalls
-    /// the keys that share it, for at most `handlers.stuck_after`.
+    /// the keys that share it, usually for at most five seconds.
     pub threads: u32,
     /// Time after which an idle object leaves memory.
     #[serde(with = "units::duration")]
@@ -323,7 +323,7 @@ pub struct Handlers {
     pub objects: u32,
     /// Size of object state in memory above which idle objects are evicted early.
     pub object_bytes: ByteSize,
-    /// Time in one call of user code after which its key is held and its thread is replaced, at least 1s.
+    /// Time in one call of user code after which its key is held, at least 1s. Waits for a processor do not count.
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
     pub stuck_after: Duration,
@@ -588,7 +588,7 @@ impl Default for Handlers {
             suspend_after: Duration::from_secs(30),
             objects: 20_000,
             object_bytes: ByteSize::mib(64),
-            stuck_after: Duration::from_secs(5),
+            stuck_after: Duration::from_secs(60),
             paused: Vec::new(),
             quarantine_keys_max: 3,
         }

@@ -324,7 +324,6 @@ async fn blocking_turn_stalls_only_its_thread_and_is_reported() {
     let process = program.start();
     let http = &process.ingress;
     let gate = ledger::LedgerGate::close(&program.ledger());
-    // The log names turns of more than 100 ms.
     let slow = tokio::spawn(http.json("/Counter/s/slow", 200).expect());
     wait::until("it blocks", || async { ledger::read(&program.ledger(), "s").pop().ok_or("no line") }).await;
     let mut others = tokio::task::JoinSet::new();
@@ -333,13 +332,13 @@ async fn blocking_turn_stalls_only_its_thread_and_is_reported() {
     }
     assert_eq!(others.join_next().await.unwrap().unwrap(), 1);
     assert!(!slow.is_finished(), "the other thread has to answer before");
-    drop(gate);
-    assert_eq!(slow.await.unwrap().status, 200);
     wait::until("the log names it", || async {
         let said = process.said();
         let named = said.lines().any(|line| line.contains("blocked its thread") && line.contains("Counter/slow"));
         if named { Ok(()) } else { Err(said) }
     })
     .await;
+    drop(gate);
+    assert_eq!(slow.await.unwrap().status, 200);
     process.stop();
 }

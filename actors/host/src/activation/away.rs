@@ -51,31 +51,13 @@ impl<P: Port> Activation<P> {
     /// [`ActivationInput::Lost`] to this activation. Dropping its state may block, so that comes last.
     pub(crate) fn leave(&mut self, all: &AwayObjects) -> Option<Arc<AwayObject>> {
         let Some(Interruption::Leaving(lane)) = self.interruption.take() else { return None };
-        let leadership = self.leadership;
-        let away = Arc::new(AwayObject {
-            channel: Mutex::new(AwayChannel { inputs: VecDeque::new(), leadership, has_ended: false, thread: None }),
-            filled: Condvar::new(),
-            calls: CallPark::default(),
-            calls_max: self.env.settings.local_queue,
-            containment: self.env.settings.containment.clone(),
-        });
+        let visit = SideVisit::new(&self.env, all, (*self.object).clone(), lane, self.leadership);
+        let away = Arc::clone(&visit.away);
         let source = if self.waiting.is_empty() { JobSource::Load } else { JobSource::Other };
         for call in self.waiting.drain(..) {
             away.forward(ActivationInput::Call(call));
         }
-        let object = (*self.object).clone();
-        all.lock().insert(object.clone(), Arc::clone(&away));
-        SideVisit {
-            object,
-            lane,
-            source,
-            leadership,
-            due: self.due.take(),
-            prefers_calls: false,
-            away: Arc::clone(&away),
-            all: Arc::clone(all),
-        }
-        .queue(&self.env);
+        SideVisit { source, due: self.due.take(), ..visit }.queue(&self.env);
         Some(away)
     }
 }
@@ -148,7 +130,7 @@ impl AwayObject {
 }
 
 /// The job of a side thread.
-struct SideVisit {
+pub(crate) struct SideVisit {
     object: ObjectId,
     lane: LaneKey,
     source: JobSource,
@@ -161,7 +143,25 @@ struct SideVisit {
 }
 
 impl SideVisit {
-    fn queue<P: Port>(self, env: &Env<P>) {
+    /// Lists the object as away. Its inputs wait until the visit is queued and has a thread.
+    pub(crate) fn new<P>(env: &Env<P>, all: &AwayObjects, object: ObjectId, lane: LaneKey, leadership: u64) -> Self {
+        let away = Arc::new(AwayObject {
+            channel: Mutex::new(AwayChannel { inputs: VecDeque::new(), leadership, has_ended: false, thread: None }),
+            filled: Condvar::new(),
+            calls: CallPark::default(),
+            calls_max: env.settings.local_queue,
+            containment: env.settings.containment.clone(),
+        });
+        all.lock().insert(object.clone(), Arc::clone(&away));
+        let all = Arc::clone(all);
+        Self { object, lane, source: JobSource::Other, leadership, due: None, prefers_calls: false, away, all }
+    }
+
+    pub(crate) fn waiting_calls(&self) -> &CallPark {
+        &self.away.calls
+    }
+
+    pub(crate) fn queue<P: Port>(self, env: &Env<P>) {
         env.run_aside(self.lane, self.source, move |env| {
             let marker = marker::current();
             marker.has_activation.store(true, Ordering::Relaxed);

@@ -240,7 +240,7 @@ impl<P: Port> Activation<P> {
             return self.refuse(call, Refusal::Invalid(Failure::new(400, "the invocation id is malformed")));
         };
         let site = CodeSite::new(target, id);
-        if self.env.is_aside() && !call.responder.begin() {
+        if !call.responder.begin() {
             return;
         }
         if let Some(hold) = self.env.refusing_hold(site) {

@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
+use std::time::Duration;
 
 use abide_model::hold::{CodePhase, CodeSite, HoldScope, SlowCall};
 use abide_sdk::attempt::StepProbe;
@@ -12,6 +13,9 @@ use crate::parking::CallPark;
 
 const OPEN: u64 = 1;
 const ABANDONED: u64 = 1 << 63;
+/// The current call of an abandoned thread may still submit its result.
+const FINISHING: u64 = 1 << 62;
+const FLAGS: u64 = ABANDONED | FINISHING;
 
 thread_local! {
     static MARKER: OnceCell<Arc<Marker>> = const { OnceCell::new() };
@@ -24,12 +28,20 @@ pub(crate) struct Marker {
     phase: AtomicI32,
     pub(super) site: Mutex<HoldScope>,
     steps: StepProbe,
-    /// Set while a side thread has an object, whose other handlers then wait for it.
+    /// The latest call that the watchdog has timed.
+    timed: Mutex<TimedCall>,
+    /// Set while the thread has an object, whose other handlers then wait for it.
     pub(crate) has_activation: AtomicBool,
-    /// The call that a side thread runs without an object.
+    /// The calls of a shard, or the call that a side thread runs without an object.
     pub(crate) calls: CallPark,
     /// See [`abide_fatal::current_thread`].
     pub(super) thread: std::sync::OnceLock<usize>,
+}
+
+#[derive(Default)]
+struct TimedCall {
+    sample: MarkerSample,
+    time: Duration,
 }
 
 /// The progress of a thread at one moment. Two equal open samples belong to the same call.
@@ -51,7 +63,17 @@ impl Marker {
     }
 
     pub(crate) fn sample(&self) -> MarkerSample {
-        MarkerSample(self.state.load(Ordering::Acquire) & !ABANDONED)
+        MarkerSample(self.state.load(Ordering::Acquire) & !FLAGS)
+    }
+
+    /// Returns how long the call of `sample` has lasted, without its waits for a processor.
+    pub(crate) fn time_in(&self, sample: MarkerSample) -> Duration {
+        let timed = self.timed.lock();
+        if timed.sample == sample { timed.time } else { Duration::ZERO }
+    }
+
+    pub(super) fn set_time_in(&self, sample: MarkerSample, time: Duration) {
+        *self.timed.lock() = TimedCall { sample, time };
     }
 
     /// Returns [`CodePhase::Flow`] also during a step.
@@ -71,7 +93,21 @@ impl Marker {
 
     /// Forbids all further submissions of the thread, unless it has made progress since `sample`.
     pub(crate) fn abandon(&self, sample: MarkerSample) -> bool {
-        self.state.compare_exchange(sample.0, sample.0 | ABANDONED, Ordering::AcqRel, Ordering::Acquire).is_ok()
+        self.change(sample.0, sample.0 | ABANDONED) || self.change(sample.0 | FLAGS, sample.0 | ABANDONED)
+    }
+
+    /// Like [`Self::abandon`], but the call of `sample` may still submit its result.
+    pub(crate) fn abandon_after_call(&self, sample: MarkerSample) -> bool {
+        self.change(sample.0, sample.0 | FLAGS)
+    }
+
+    fn change(&self, from: u64, to: u64) -> bool {
+        self.state.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).is_ok()
+    }
+
+    /// Returns whether the last call of an abandoned thread may still submit its result.
+    pub(crate) fn is_finishing(&self) -> bool {
+        self.state.load(Ordering::Acquire) & FINISHING != 0
     }
 
     #[inline]
@@ -83,7 +119,7 @@ impl Marker {
     /// between this check and the submission.
     #[inline]
     pub(crate) fn begin_submission(&self) -> bool {
-        self.state.fetch_add(2, Ordering::AcqRel) & ABANDONED == 0
+        self.state.fetch_add(2, Ordering::AcqRel) & FLAGS != ABANDONED
     }
 }
 
@@ -103,7 +139,11 @@ pub(crate) struct MarkedCall(());
 impl Drop for MarkedCall {
     #[inline]
     fn drop(&mut self) {
-        with_marker(|marker| marker.state.fetch_add(1, Ordering::AcqRel));
+        with_marker(|marker| {
+            if marker.state.fetch_add(1, Ordering::AcqRel) & FINISHING != 0 {
+                marker.state.fetch_and(!FINISHING, Ordering::AcqRel);
+            }
+        });
     }
 }
 

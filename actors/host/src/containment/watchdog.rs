@@ -1,10 +1,12 @@
-//! Samples the markers of all threads that run user code. It counts samples and not time, so a paused machine accuses
-//! no handler.
+//! Samples the markers of all threads that run user code. Time without a processor does not count, so a busy or paused
+//! machine accuses no handler.
 //!
 //! | one call lasts | action |
 //! |---|---|
+//! | 200 ms | the log advises a blocking step |
 //! | one second | it is logged and reported; later calls of its key run on side threads |
-//! | [`HostSettings::stuck_after`] | its key is held until it returns; a handler thread is replaced |
+//! | [`HostSettings::move_after`] | a successor takes the other work of a handler thread; the call continues |
+//! | [`HostSettings::stuck_after`] | its key is held until it returns |
 //!
 //! A step may block by design, so it is reported but never held. `flow::pool` moves other flows away from it.
 
@@ -22,12 +24,15 @@ use super::Containment;
 use super::lanes::LaneSeat;
 use super::marker::{Marker, MarkerSample};
 use super::memory::GrowthMeter;
+use super::stopwatch::CallStopwatch;
 use crate::metrics::WatchdogMetrics;
 use crate::settings::HostSettings;
 
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
-/// Samples of one call from which it is slow: one second.
-const SLOW_SAMPLES: u32 = 40;
+/// Time in one call from which the log gives advice. A shorter call may have waited for a lock of a preempted thread.
+const ADVICE_TIME: Duration = Duration::from_millis(200);
+/// Time in one call from which it is slow.
+const SLOW_TIME: Duration = Duration::from_secs(1);
 /// Stuck keys or invocations from which their whole handler is held. This bounds the threads that one handler can take.
 const STUCK_CALLS_MAX: usize = 8;
 /// Further samples that a check waits, so that its caller finds the hold.
@@ -38,23 +43,32 @@ const ERASED_KEY: &str = "(erased)";
 pub(crate) enum ThreadRole {
     Shard(Box<dyn ReplaceableThread>),
     Flows,
+    /// Its call may take any time, so only its memory is sampled.
+    BlockingStep,
     Side(Arc<LaneSeat>),
 }
 
 pub(crate) trait ReplaceableThread: Send {
     fn publish_gauges(&self);
 
-    /// Starts a successor, unless the thread has made progress since `sample`. Returns whether it did.
-    fn replace(&mut self, marker: &Marker, sample: MarkerSample) -> bool;
+    /// Starts a successor, unless the thread has made progress since `sample` or has steps that must still wait.
+    /// Returns whether it did.
+    fn replace(&mut self, marker: &Arc<Marker>, sample: MarkerSample) -> bool;
 }
 
 #[derive(Default)]
 pub(super) struct Watchdog {
     threads: Vec<WatchedThread>,
-    /// By handler, the samples of its longest call that returned. Off the handler threads, a call may take twice that.
-    longest: BTreeMap<HoldScope, u32>,
-    stuck_samples: u32,
+    /// By handler, the time of its longest call that returned. Off the handler threads, a call may take twice that.
+    longest: BTreeMap<HoldScope, Duration>,
+    limits: CallTimeLimits,
     metrics: Option<WatchdogMetrics>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct CallTimeLimits {
+    move_after: Duration,
+    stuck_after: Duration,
 }
 
 struct WatchedThread {
@@ -63,6 +77,7 @@ struct WatchedThread {
     sample: MarkerSample,
     /// Further samples that found the same call.
     repeats: u32,
+    stopwatch: CallStopwatch,
     slow: Option<SlowCall>,
     verdict: CallVerdict,
     growth: GrowthMeter,
@@ -106,7 +121,8 @@ impl WatchdogThread {
         let stuck_samples = samples_in(settings.stuck_after);
         {
             let mut watchdog = containment.0.watchdog.lock();
-            watchdog.stuck_samples = stuck_samples;
+            let move_after = settings.move_after.min(settings.stuck_after);
+            watchdog.limits = CallTimeLimits { move_after, stuck_after: settings.stuck_after };
             watchdog.metrics = Some(WatchdogMetrics::new());
         }
         containment.0.lanes.handler_threads.store(settings.threads, Ordering::Relaxed);
@@ -132,7 +148,7 @@ impl Drop for WatchdogThread {
     }
 }
 
-pub(crate) fn samples_in(time: Duration) -> u32 {
+fn samples_in(time: Duration) -> u32 {
     u32::try_from(time.as_millis() / SAMPLE_INTERVAL.as_millis()).unwrap_or(u32::MAX).max(1)
 }
 
@@ -146,6 +162,7 @@ impl Containment {
             role,
             sample: MarkerSample::default(),
             repeats: 0,
+            stopwatch: CallStopwatch::for_this_thread(),
             slow: None,
             verdict: CallVerdict::Running,
             growth: GrowthMeter::for_this_thread(),
@@ -157,17 +174,20 @@ impl Containment {
 impl Watchdog {
     fn sample(&mut self, containment: &Containment) {
         for thread in &mut self.threads {
-            thread.sample(containment, &mut self.longest, self.stuck_samples);
+            thread.sample(containment, &mut self.longest, self.limits);
+            thread.abandon_if_dismissed(containment);
         }
-        // A successor must find the hold, or it would run the same call.
         self.publish(containment);
         for thread in self.threads.iter_mut().filter(|thread| !thread.marker.is_abandoned()) {
             if let (ThreadRole::Side(seat), CallVerdict::Stuck(_)) = (&thread.role, &thread.verdict) {
                 seat.vacate();
             }
+            // The other keys also wait while a slow call has no processor.
+            let is_overdue = thread.slow.as_ref().is_some_and(|call| call.phase() != CodePhase::Step)
+                && SAMPLE_INTERVAL * thread.repeats >= self.limits.move_after;
             let ThreadRole::Shard(shard) = &mut thread.role else { continue };
             shard.publish_gauges();
-            if !matches!(thread.verdict, CallVerdict::Running) && shard.replace(&thread.marker, thread.sample) {
+            if is_overdue && shard.replace(&thread.marker, thread.sample) {
                 containment.count_abandoned();
                 self.metrics.iter().for_each(|metrics| metrics.replaced.increment(1));
             }
@@ -219,17 +239,11 @@ impl Watchdog {
             } else {
                 containment.0.slow.mark_call(call);
             }
-            // No later hold could name the erased key that a side thread keeps.
+            // No later hold could name the erased key that the thread keeps.
             let hides_key = is_erased && thread.marker.has_activation.load(Ordering::Relaxed);
             if hides_key || matches!(thread.verdict, CallVerdict::Stuck(_)) {
                 thread.verdict = CallVerdict::Dismissed;
-                if let ThreadRole::Side(seat) = &thread.role
-                    && thread.marker.abandon(thread.sample)
-                {
-                    seat.vacate();
-                    thread.marker.calls.refuse_stuck();
-                    containment.count_abandoned();
-                }
+                thread.abandon_if_dismissed(containment);
             }
         }
         self.publish(containment);
@@ -237,7 +251,12 @@ impl Watchdog {
 }
 
 impl WatchedThread {
-    fn sample(&mut self, containment: &Containment, longest: &mut BTreeMap<HoldScope, u32>, stuck_samples: u32) {
+    fn sample(
+        &mut self,
+        containment: &Containment,
+        longest: &mut BTreeMap<HoldScope, Duration>,
+        limits: CallTimeLimits,
+    ) {
         let sample = self.marker.sample();
         if sample.is_open() && sample == self.sample {
             self.repeats = self.repeats.saturating_add(1);
@@ -247,17 +266,57 @@ impl WatchedThread {
         }
         let current = sample.is_open().then(|| self.marker.describe(sample)).flatten();
         self.growth.sample(current.as_ref());
-        if let Some(call) = current.filter(|_| self.slow.is_none() && self.repeats >= SLOW_SAMPLES.min(stuck_samples)) {
+        if matches!(self.role, ThreadRole::BlockingStep) {
+            return;
+        }
+        let time_before = self.stopwatch.elapsed();
+        if self.repeats > 0 {
+            self.stopwatch.sample();
+        }
+        let time = self.stopwatch.elapsed();
+        self.marker.set_time_in(sample, time);
+        if let Some(call) = current.as_ref().filter(|_| time_before < ADVICE_TIME && time >= ADVICE_TIME) {
+            self.advise(containment, call);
+        }
+        if let Some(call) = current.filter(|_| self.slow.is_none() && time >= SLOW_TIME.min(limits.move_after)) {
             self.report_slow(containment, call);
         }
         let Some(call) = self.slow.as_ref().filter(|call| call.phase() != CodePhase::Step) else { return };
         let usual = match self.role {
-            ThreadRole::Shard(_) => 0,
-            ThreadRole::Flows | ThreadRole::Side(_) => longest.get(&call.site.for_all_keys()).map_or(0, |it| *it),
+            ThreadRole::Shard(_) | ThreadRole::BlockingStep => Duration::ZERO,
+            ThreadRole::Flows | ThreadRole::Side(_) => {
+                longest.get(&call.site.for_all_keys()).copied().unwrap_or_default()
+            }
         };
-        if matches!(self.verdict, CallVerdict::Running) && self.repeats >= stuck_samples.max(usual.saturating_mul(2)) {
+        if matches!(self.verdict, CallVerdict::Running) && time >= limits.stuck_after.max(usual.saturating_mul(2)) {
             warn(containment, call, "user code is stuck; its key is held until it returns, and other work continues");
-            self.verdict = CallVerdict::Stuck(hold_of(containment, call, &self.marker));
+            self.verdict = CallVerdict::Stuck(hold_of(containment, call, self));
+        }
+    }
+
+    fn advise(&self, containment: &Containment, call: &SlowCall) {
+        let advice = match (&self.role, call.phase()) {
+            (ThreadRole::Flows, CodePhase::Step) => {
+                "a step blocks its thread; use an async client or `cx.run_blocking`"
+            }
+            (ThreadRole::Shard(_), CodePhase::Turn | CodePhase::Read) => {
+                "a turn blocked its thread, and all objects there; make the handler an `async fn`, and move the slow \
+                 call into `cx.run_blocking`"
+            }
+            _ => return,
+        };
+        warn(containment, call, advice);
+    }
+
+    /// Frees the key and the caller of a dismissed call. A handler thread needs a successor first.
+    fn abandon_if_dismissed(&self, containment: &Containment) {
+        let is_dispensable = matches!(self.role, ThreadRole::Side(_)) || self.marker.is_finishing();
+        if matches!(self.verdict, CallVerdict::Dismissed) && is_dispensable && self.marker.abandon(self.sample) {
+            if let ThreadRole::Side(seat) = &self.role {
+                seat.vacate();
+            }
+            self.marker.calls.refuse_stuck();
+            containment.count_abandoned();
         }
     }
 
@@ -268,23 +327,27 @@ impl WatchedThread {
         self.slow = Some(call);
     }
 
-    fn end_call(&mut self, containment: &Containment, longest: &mut BTreeMap<HoldScope, u32>) {
-        let repeats = std::mem::take(&mut self.repeats);
+    fn end_call(&mut self, containment: &Containment, longest: &mut BTreeMap<HoldScope, Duration>) {
+        self.repeats = 0;
+        let time = self.stopwatch.reset();
         let Some(call) = self.slow.take() else { return };
-        // The mark may have expired, and an abandoned call is about to run again.
+        // The mark may have expired during the call.
         containment.0.slow.mark_call(&call);
         let known = longest.entry(call.site.for_all_keys()).or_default();
-        *known = repeats.max(*known);
+        *known = time.max(*known);
         if !matches!(std::mem::replace(&mut self.verdict, CallVerdict::Running), CallVerdict::Running) {
             warn(containment, &call, "stuck user code has returned");
         }
     }
 }
 
-fn hold_of(containment: &Containment, call: &SlowCall, marker: &Marker) -> Hold {
+fn hold_of(containment: &Containment, call: &SlowCall, thread: &WatchedThread) -> Hold {
     let mut scope = call.site.clone();
+    // A handler thread passes the object to its successor instead.
+    let keeps_object =
+        matches!(thread.role, ThreadRole::Side(_)) && thread.marker.has_activation.load(Ordering::Relaxed);
     // Later calls of other handlers must not overtake a turn.
-    let blocks_key = call.phase() == CodePhase::Turn || marker.has_activation.load(Ordering::Relaxed);
+    let blocks_key = call.phase() == CodePhase::Turn || keeps_object;
     scope.widen_for(if blocks_key { CodePhase::Load } else { call.phase() });
     Hold {
         scope,

@@ -40,6 +40,11 @@ impl AttemptLease {
         self.change(NEW, REVOKED) || (self.unread.load(Ordering::Relaxed) > 0 && self.change(RESTING, REVOKED))
     }
 
+    /// Revokes the lease if no step is in progress. Returns whether it did.
+    pub(super) fn revoke_if_resting(&self) -> bool {
+        self.change(RESTING, REVOKED)
+    }
+
     fn change(&self, from: u8, to: u8) -> bool {
         self.state.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }

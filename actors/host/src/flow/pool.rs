@@ -2,8 +2,8 @@
 //!
 //! Native flows run on one shared worker, apart from the turns. When a step blocks it, another worker becomes the
 //! shared one, and later attempts of the blocking handler get workers of their own. Futures of flows are not `Send`, so
-//! a stalled attempt moves by ending and being replayed. An attempt with a step in progress stays until the worker counts
-//! as stuck, because a replay repeats the step.
+//! a stalled attempt moves by ending and being replayed. An attempt with a step in progress waits for at least a
+//! minute, because a replay repeats the step.
 //!
 //! Attempts in deployments run no user code here and stay on the shard's thread. So do all attempts in a simulation.
 
@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use abide_model::hold::{CodePhase, SlowCall};
+use abide_model::hold::SlowCall;
 use abide_model::id::InvocationId;
 use abide_model::table::{Awaiting, JournalRow};
 use tokio::sync::oneshot;
@@ -22,7 +22,7 @@ use super::routes::{AttemptRoute, FlowRoutes};
 use super::worker::{FlowEvent, FlowWorker};
 use super::{AttemptMap, Flows, submit_in_background};
 use crate::backlog::ShardBacklog;
-use crate::containment::watchdog::{SAMPLE_INTERVAL, samples_in};
+use crate::containment::watchdog::SAMPLE_INTERVAL;
 use crate::env::Env;
 use crate::event::{AttemptRef, StartAttempt};
 use crate::port::Port;
@@ -37,10 +37,8 @@ const BLOCKING_WORKERS_MAX: usize = 3 * HANDLER_WORKERS_MAX;
 const WORKERS_MAX: usize = BLOCKING_WORKERS_MAX + 8;
 /// Spare workers have lower indexes. The last worker is reserved to replace the shared one.
 const SPARE_WORKERS_END: usize = WORKERS_MAX - 1;
-/// Time for which a handler is kept off the shared worker after a warning.
+/// Time for which a handler is kept off the shared worker after it has blocked one.
 const ISOLATION_TIME: Duration = Duration::from_secs(3600);
-/// Time between two warnings about one handler.
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The attempts of one shard, on all of its threads.
 pub(crate) struct FlowPool<P> {
@@ -60,7 +58,7 @@ pub(crate) struct WorkerSet {
     /// Index of the worker for handlers that are not known to block.
     shared: Option<usize>,
     placed: AttemptMap<WorkerAssignment>,
-    /// Handlers with a step that blocked, and the time of the last warning.
+    /// Handlers with a step that blocked, and the last time that one did.
     blocking: HashMap<String, Instant>,
     report_end: mpsc::Sender<(InvocationId, Arc<AttemptLease>)>,
     ended: mpsc::Receiver<(InvocationId, Arc<AttemptLease>)>,
@@ -133,15 +131,18 @@ impl<P: Port> FlowPool<P> {
             self.set.workers[free].owner = Some(handler.to_owned());
             return Some(free);
         }
-        if self.env.settings.containment.warnings().admit(format!("{handler} threads"), self.env.now()).is_some() {
+        let load = |index: usize| (index, self.set.workers[index].is_blocked(), self.set.workers[index].attempts);
+        let of_others = || least_loaded(self.unshared(BLOCKING_WORKERS_MAX).map(load));
+        let chosen = least_loaded(self.owned_by(handler).map(load)).or_else(of_others).or(self.set.shared)?;
+        if self.set.workers[chosen].is_blocked()
+            && self.env.settings.containment.warnings().admit(format!("{handler} threads"), self.env.now()).is_some()
+        {
             tracing::warn!(
                 handler,
                 "flows wait, because the threads for blocking steps are in use; `abide holds` lists the steps"
             );
         }
-        let load = |index: usize| (index, self.set.workers[index].is_blocked(), self.set.workers[index].attempts);
-        let of_others = || least_loaded(self.unshared(BLOCKING_WORKERS_MAX).map(load));
-        least_loaded(self.owned_by(handler).map(load)).or_else(of_others).or(self.set.shared)
+        Some(chosen)
     }
 
     /// Others may have taken all workers for good, so a handler that has none may use a spare one.
@@ -271,21 +272,11 @@ impl<P: Port> FlowPool<P> {
     /// Detects blocked workers and moves the attempts that they stall.
     pub(crate) fn check(&mut self) {
         self.reap();
-        self.set.blocking.retain(|_, warned| warned.elapsed() < ISOLATION_TIME);
+        self.set.blocking.retain(|_, blocked_at| blocked_at.elapsed() < ISOLATION_TIME);
         for worker in &mut self.set.workers {
             let Some(call) = worker.check() else { continue };
             let handler = call.site.for_all_keys().to_string();
             worker.owner = Some(handler.clone());
-            if self.set.blocking.get(&handler).is_some_and(|warned| warned.elapsed() < WARNING_INTERVAL) {
-                continue;
-            }
-            // The watchdog reports the other phases.
-            if let Some(id) = call.site.as_site().invocation.filter(|_| call.phase() == CodePhase::Step) {
-                tracing::warn!(
-                    handler, step = call.step, invocation = %id,
-                    "a step blocks its thread; use an async client, or wrap the call in `tokio::task::spawn_blocking`"
-                );
-            }
             self.set.blocking.insert(handler, Instant::now());
         }
         if self.set.workers.iter().any(FlowWorker::is_blocked) && !self.env.is_draining() {
@@ -302,8 +293,7 @@ impl<P: Port> FlowPool<P> {
             let room = rooms.get_mut(&placed.handler);
             let has_worker = room.as_deref().map_or(shared_runs, |room| *room > 0);
             let worker = &self.set.workers[placed.worker];
-            let is_stuck = worker.checks >= samples_in(self.env.settings.stuck_after);
-            if has_worker && !worker.is_blocked_by(*id) && (is_stuck || placed.lease.revoke_if_stalled()) {
+            if has_worker && !worker.is_blocked_by(*id) && self.revoke_if_due(placed, worker) {
                 if let Some(room) = room {
                     *room -= 1;
                 }
@@ -313,6 +303,29 @@ impl<P: Port> FlowPool<P> {
             }
         }
         moved.into_iter().for_each(|id| self.abort(id));
+    }
+
+    /// Takes an attempt from its blocked worker, unless it should wait there. Returns whether it did.
+    fn revoke_if_due(&self, placed: &WorkerAssignment, worker: &FlowWorker) -> bool {
+        let settings = &self.env.settings;
+        // An idle attempt needs its thread to suspend, and keeps a slot until then.
+        let moves_idle = worker.time_in_call >= settings.move_after.min(settings.stuck_after);
+        if placed.lease.revoke_if_stalled() || (moves_idle && placed.lease.revoke_if_resting()) {
+            return true;
+        }
+        if worker.time_in_call < settings.neighbour_wait() {
+            return false;
+        }
+        placed.lease.revoke();
+        self.env.metrics.flow_interruptions.increment(1);
+        // This warning has no budget, because an operator may have to check each repeated effect.
+        tracing::warn!(
+            handler = placed.handler,
+            invocation = %placed.reference.id,
+            blocked_by = worker.blocker.as_ref().map(|call| call.site.for_all_keys().to_string()),
+            "a running step is repeated, because another flow blocks its thread; use `cx.run_blocking` in that flow"
+        );
+        true
     }
 
     /// Drops all attempts and waits for the workers. The host limits the wait for this thread.

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use abide_model::hold::{CodePhase, SlowCall};
 use abide_model::id::InvocationId;
@@ -22,10 +23,10 @@ use crate::env::Env;
 use crate::event::StartAttempt;
 use crate::port::Port;
 
-/// Checks in a row that find a thread in the same call of a step before it counts as blocked.
-const BLOCKED_CHECKS: u32 = 3;
+/// Time in one poll of a step from which its thread counts as blocked.
+const BLOCKED_TIME: Duration = Duration::from_millis(50);
 /// The same outside of steps, where the replay of a long journal takes its time.
-const BLOCKED_CHECKS_OUTSIDE_STEPS: u32 = 20;
+const BLOCKED_TIME_OUTSIDE_STEPS: Duration = Duration::from_millis(500);
 
 /// An input for the attempts of one thread.
 pub(super) enum FlowEvent {
@@ -78,8 +79,8 @@ pub(super) struct FlowWorker {
     thread: JoinHandle<()>,
     marker: Arc<Marker>,
     seen: MarkerSample,
-    /// The checks in a row that found `seen`.
-    pub(super) checks: u32,
+    /// See [`Marker::time_in`].
+    pub(super) time_in_call: Duration,
     /// The call that blocks the thread.
     pub(super) blocker: Option<SlowCall>,
     /// Events for the next [`FlowWorker::flush`].
@@ -103,6 +104,7 @@ impl FlowWorker {
         let run = move || {
             let Ok(runtime): Result<tokio::runtime::Runtime, _> = take.recv() else { return };
             let _watched = containment.watch_thread(attached, ThreadRole::Flows);
+            abide_sdk::attempt::blocking::attach(containment.clone());
             actix::System::with_tokio_rt(|| runtime).block_on(async move {
                 let flows = Flows::new(Rc::new(make_env()));
                 while let Some(batch) = batches.recv().await {
@@ -120,7 +122,7 @@ impl FlowWorker {
                     thread,
                     marker,
                     seen: MarkerSample::default(),
-                    checks: 0,
+                    time_in_call: Duration::ZERO,
                     blocker: None,
                     batch: Vec::new(),
                     attempts: 0,
@@ -145,14 +147,14 @@ impl FlowWorker {
     pub(super) fn check(&mut self) -> Option<SlowCall> {
         let sample = self.marker.sample();
         if std::mem::replace(&mut self.seen, sample) != sample || !sample.is_open() {
-            self.checks = 0;
             self.blocker = None;
         }
-        self.checks = self.checks.saturating_add(1);
-        if self.is_blocked() || self.checks < BLOCKED_CHECKS {
+        self.time_in_call = self.marker.time_in(sample);
+        if self.is_blocked() || self.time_in_call < BLOCKED_TIME {
             return None;
         }
-        let is_due = |call: &SlowCall| call.phase() == CodePhase::Step || self.checks >= BLOCKED_CHECKS_OUTSIDE_STEPS;
+        let is_due =
+            |call: &SlowCall| call.phase() == CodePhase::Step || self.time_in_call >= BLOCKED_TIME_OUTSIDE_STEPS;
         self.blocker = self.marker.describe(sample).filter(is_due);
         self.blocker.clone()
     }

@@ -67,6 +67,9 @@ impl StatelessTurn {
         if env.must_run_aside(|| site) && env.service(site.service).is_some_and(|service| !service.is_deployed()) {
             return self.run_aside(env);
         }
+        if matches!(&self, Self::Call { call, .. } if !call.responder.begin()) {
+            return;
+        }
         let _entered = marker::enter(site, if site.key.is_empty() { CodePhase::Turn } else { CodePhase::Read });
         let (mut call, leadership, state) = match self {
             Self::Attempt { start, .. } => return super::run_attempt(env, *start),

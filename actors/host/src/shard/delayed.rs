@@ -1,4 +1,4 @@
-//! Keeps the direct calls that were admitted before their key got stuck. A slow turn thus still answers its caller.
+//! Keeps the direct calls that were admitted before their key got stuck.
 
 use std::sync::Arc;
 

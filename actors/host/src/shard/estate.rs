@@ -9,10 +9,11 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::Inbound;
+use super::late::LateTurn;
 use crate::activation::AwayObjects;
 use crate::backlog::ShardBacklog;
 use crate::flow::{FlowRoutes, WorkerSet};
-use crate::parking::CallPark;
+use crate::port::{DirectCall, Refusal};
 use crate::service::tickets::AttemptTickets;
 
 pub(crate) struct ShardEstate {
@@ -28,8 +29,10 @@ pub(crate) struct ShardEstate {
 
 pub(super) struct RoutingState {
     pub(super) inputs: UnboundedReceiver<Inbound>,
-    /// The calls of the current shard.
-    pub(super) calls: CallPark,
+    /// The calls that the previous thread has left to its successor.
+    pub(super) inherited: Vec<DirectCall>,
+    /// At most one for each replaced thread.
+    pub(super) late: Vec<LateTurn>,
     /// The number of shards that have had this estate.
     pub(super) shards: u32,
     workers: Box<WorkerSet>,
@@ -38,8 +41,14 @@ pub(super) struct RoutingState {
 
 impl ShardEstate {
     pub(crate) fn new(inputs: UnboundedReceiver<Inbound>) -> Self {
-        let calls = CallPark::default();
-        let state = RoutingState { inputs, calls, shards: 0, workers: Box::default(), leaderships: BTreeMap::new() };
+        let state = RoutingState {
+            inputs,
+            inherited: Vec::new(),
+            late: Vec::new(),
+            shards: 0,
+            workers: Box::default(),
+            leaderships: BTreeMap::new(),
+        };
         Self {
             queued: Arc::default(),
             routes: Arc::default(),
@@ -56,14 +65,21 @@ impl ShardEstate {
         self.away.lock().clear();
         let mut state = self.state.lock();
         *state.workers = WorkerSet::default();
+        state.late.drain(..).for_each(|turn| turn.abandon(&Refusal::ShuttingDown));
         state.inputs.close();
         while state.inputs.try_recv().is_ok() {}
     }
 }
 
 impl RoutingState {
-    /// Lends the workers and leaderships to the shard, or takes them back.
-    pub(super) fn exchange(&mut self, workers: &mut Box<WorkerSet>, leaderships: &mut BTreeMap<PartitionId, u64>) {
+    /// Lends the workers, leaderships and late turns to the shard, or takes them back.
+    pub(super) fn exchange(
+        &mut self,
+        workers: &mut Box<WorkerSet>,
+        leaderships: &mut BTreeMap<PartitionId, u64>,
+        late: &mut Vec<LateTurn>,
+    ) {
+        std::mem::swap(&mut self.late, late);
         std::mem::swap(&mut self.workers, workers);
         std::mem::swap(&mut self.leaderships, leaderships);
     }

@@ -1,5 +1,7 @@
 //! Tests of the whole host, on real threads, against a model of the machine.
 
+mod slow;
+
 use std::time::{Duration, Instant};
 
 use abide_model::command::Outcome;

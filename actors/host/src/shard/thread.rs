@@ -1,7 +1,7 @@
-//! Starts the thread of a shard, and a successor when that thread is stuck in user code.
+//! Starts the thread of a shard, and a successor when user code blocks that thread.
 //!
 //! The successor takes the estate: the channel, the parked calls and the workers with their flows. The drivers offer
-//! the stored work again. The abandoned thread can submit nothing, and ends if its call ever returns.
+//! the stored work again. The abandoned thread can submit only the result of its current turn, and then ends.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
@@ -9,10 +9,10 @@ use std::thread::JoinHandle;
 
 use abide_sdk::service::Registry;
 use actix::Actor as _;
-use metrics::Gauge;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::late::LateTurn;
 use super::{Shard, ShardEstate};
 use crate::containment::STACK_BYTES;
 use crate::containment::marker::{Marker, MarkerSample};
@@ -75,8 +75,8 @@ impl<P: Port> ShardSpawner<P> {
 
     fn run(self, runtime: tokio::runtime::Runtime, ready: &mpsc::Sender<()>) {
         let (needed, abandoned) = oneshot::channel();
-        let depth = ShardMetrics::new(self.shard).mailbox_depth;
-        let role = ThreadRole::Shard(Box::new(WatchedShard { spawner: self.clone(), needed: Some(needed), depth }));
+        let metrics = ShardMetrics::new(self.shard);
+        let role = ThreadRole::Shard(Box::new(WatchedShard { spawner: self.clone(), needed: Some(needed), metrics }));
         let _watched = self.settings.containment.watch_thread(Arc::default(), role);
         actix::System::with_tokio_rt(|| runtime).block_on(async move {
             let env = Env::new(&self.registry, self.port, self.settings, self.shard);
@@ -93,30 +93,57 @@ impl<P: Port> ShardSpawner<P> {
 struct WatchedShard<P> {
     spawner: ShardSpawner<P>,
     needed: Option<oneshot::Sender<()>>,
-    depth: Gauge,
+    metrics: ShardMetrics,
+}
+
+impl<P> WatchedShard<P> {
+    /// Reports the attempts of deployments that stay behind on the abandoned thread.
+    fn report_interrupted_flows(&self) {
+        let flows = self.spawner.estate.flows_counted.swap(0, Ordering::Relaxed);
+        let flows = u32::try_from(flows).unwrap_or(u32::MAX);
+        if flows > 0 {
+            self.metrics.flows_active.decrement(flows);
+            self.metrics.flow_interruptions.increment(flows.into());
+            tracing::warn!(flows, "running steps of deployments are repeated, because a turn blocks their thread");
+        }
+    }
 }
 
 impl<P: Port> ReplaceableThread for WatchedShard<P> {
     fn publish_gauges(&self) {
-        super::set(&self.depth, self.spawner.estate.queued.calls.load(Ordering::Relaxed));
+        super::set(&self.metrics.mailbox_depth, self.spawner.estate.queued.calls.load(Ordering::Relaxed));
     }
 
-    fn replace(&mut self, marker: &Marker, sample: MarkerSample) -> bool {
+    fn replace(&mut self, marker: &Arc<Marker>, sample: MarkerSample) -> bool {
+        let has_flows = self.spawner.estate.flows_counted.load(Ordering::Relaxed) > 0;
+        if has_flows && marker.time_in(sample) < self.spawner.settings.neighbour_wait() {
+            return false;
+        }
         // Flows run during routing only if the system refuses their worker threads.
-        let Some(_state) = self.spawner.estate.state.try_lock().filter(|state| !state.inputs.is_closed()) else {
+        let Some(mut state) = self.spawner.estate.state.try_lock().filter(|state| !state.inputs.is_closed()) else {
             return false;
         };
-        match self.spawner.spawn(|| marker.abandon(sample)) {
+        let abandon = || {
+            let late = LateTurn::of(marker, sample, &self.spawner.registry);
+            let is_abandoned = if late.is_some() { marker.abandon_after_call(sample) } else { marker.abandon(sample) };
+            if is_abandoned {
+                state.inherited = marker.calls.evacuate(late.as_ref().map(|turn| &turn.site.invocation[..]));
+                state.late.extend(late);
+            }
+            is_abandoned
+        };
+        match self.spawner.spawn(abandon) {
             Ok(Some(_)) => {
+                self.report_interrupted_flows();
                 self.needed = None;
-                tracing::info!(shard = self.spawner.shard, "replaced a stuck handler thread");
+                tracing::info!(shard = self.spawner.shard, "replaced a blocked handler thread");
                 true
             }
             Ok(None) => false,
             Err(error) => {
                 let warnings = self.spawner.settings.containment.warnings();
                 if warnings.admit("replacement".to_owned(), crate::clock::system()).is_some() {
-                    tracing::error!(%error, "cannot replace a stuck handler thread");
+                    tracing::error!(%error, "cannot replace a blocked handler thread");
                 }
                 false
             }

@@ -201,6 +201,11 @@ impl Handlers for Counter {
                 cx.object::<Counter>("b").add(1).send();
                 Err(Failure::new(422, "no"))
             }
+            0 if input == "slowly" => {
+                block(cx.id());
+                self.n += 1;
+                text(self.n)
+            }
             0 => {
                 self.n += input.parse::<i64>().expect("a number");
                 panic_if_injected(cx.id());
@@ -268,6 +273,8 @@ impl Handlers for Greeter {
             handler("lost", Access::Shared, Form::Flow),
             handler("block", Access::Shared, Form::Turn),
             handler("limited", Access::Shared, Form::Flow),
+            handler("block_in_step", Access::Shared, Form::Flow),
+            handler("await_in_step", Access::Shared, Form::Flow),
         ]
     }
 
@@ -297,6 +304,19 @@ impl Handlers for Greeter {
         Box::pin(async move {
             if handler == 6 {
                 cx.acquire(Limit::concurrency("desk", 1)).await.map_err(|error| failed(&error))?;
+            }
+            if matches!(handler, 7 | 8) {
+                let step = cx.run("wait", || async move {
+                    ran(id, "wait");
+                    if handler == 7 {
+                        block(id);
+                    }
+                    while runs(id, "unblocked") == 0 {
+                        tokio::time::sleep(Duration::from_millis(1)).await;
+                    }
+                    Ok::<_, StepError>(1)
+                });
+                return text(step.await.map_err(|error| failed(&error))?);
             }
             if handler == 3 {
                 let sum = cx.object::<Counter>(argument(&input)).add(5).await;

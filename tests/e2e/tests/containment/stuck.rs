@@ -35,7 +35,7 @@ async fn hang_in_authorize_of_index_spares_live_and_sigterm() {
 }
 
 #[tokio::test]
-async fn slow_direct_turn_on_replaced_thread_answers_and_commits_once() {
+async fn slow_direct_turn_on_replaced_thread_answers_and_runs_once() {
     let program = impatient_node();
     let process = program.start();
     let trap = arm(&program, Place::Turn, "slow", Bug::Gate);
@@ -49,6 +49,20 @@ async fn slow_direct_turn_on_replaced_thread_answers_and_commits_once() {
     process.ingress.json("/InTurn/slow/write/send", "next").expect().await.invocation();
     assert_tally_becomes(&process.ingress, "next", &[1]).await;
     assert_tally_becomes(&process.ingress, "slow", &[1]).await;
+    assert_eq!(trap.hits().len(), 1);
+}
+
+#[tokio::test]
+async fn slow_message_to_service_on_replaced_thread_runs_once() {
+    let program = impatient_node();
+    let process = program.start();
+    let trap = arm(&program, Place::Keyless, "slow", Bug::Gate);
+    send(&process, "/InKeyless/write", "slow").await;
+    trap.wait_for_hits(1).await;
+    process.ingress.json("/Tally/other/push_in_flow", 1).ok::<()>().await;
+    trap.arm(Bug::Slow);
+    assert_tally_becomes(&process.ingress, "slow", &[1]).await;
+    assert_eq!(trap.hits().len(), 1);
 }
 
 #[tokio::test]
@@ -101,6 +115,7 @@ async fn resume_of_stuck_key_refuses_only_its_own_call() {
     let slow = arm(&program, Place::Read, "slow", Bug::Gate);
     let slow_call = tokio::spawn(process.ingress.json("/InRead/slow/read", "slow").ok::<String>());
     wait_for_hold(&process.admin, "stuck InRead/slow/read").await;
+    process.ingress.json("/InRead/slow/write", "beside").ok::<()>().await;
     arm(&program, Place::Turn, "bad", Bug::Deadlock);
     let bad_call = tokio::spawn(assert_held(process.ingress.json("/InTurn/bad/write", "bad")));
     wait_for_hold(&process.admin, "stuck InTurn/bad/*").await;
