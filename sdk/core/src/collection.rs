@@ -5,6 +5,7 @@
 //! neither.
 
 mod cursor;
+mod defaults;
 pub(crate) mod fit;
 pub(crate) mod handle;
 pub(crate) mod inline;

@@ -8,6 +8,7 @@ mod trace;
 
 use std::marker::PhantomData;
 
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -17,6 +18,7 @@ pub(crate) use self::origin::derived_name;
 pub(crate) use self::probe::sample_text;
 pub use self::shape::{Member, Shape};
 pub(crate) use self::trace::{derived_shape, saw_log, saw_map, shape_of};
+use crate::attempt::replay::JournaledValue;
 
 /// The parts of a service that `#[handlers]` can describe.
 #[derive(Clone, Debug)]
@@ -94,11 +96,18 @@ impl<T> NotDecodable for &TypeOf<T> {}
 pub trait Recodable {
     /// Reports the losses of `json` to [`decoding_losses`].
     fn report_losses(&self, json: &[u8]);
+
+    /// Returns the argument of the current flow with its random defaults, which it journals.
+    fn with_defaults(&self, json: Bytes) -> Bytes;
 }
 
 impl<T: Serialize + DeserializeOwned + 'static> Recodable for TypeOf<T> {
     fn report_losses(&self, json: &[u8]) {
         crate::wire::compare_recoded::<T>(json);
+    }
+
+    fn with_defaults(&self, json: Bytes) -> Bytes {
+        JournaledValue::Argument.with_defaults::<T>(json)
     }
 }
 
@@ -106,6 +115,11 @@ impl<T: Serialize + DeserializeOwned + 'static> Recodable for TypeOf<T> {
 pub trait NotRecodable {
     /// See [`Recodable::report_losses`].
     fn report_losses(&self, json: &[u8]);
+
+    /// Returns `json`, because only an encoding shows a default.
+    fn with_defaults(&self, json: Bytes) -> Bytes {
+        json
+    }
 }
 
 impl<T: DeserializeOwned> NotRecodable for &TypeOf<T> {

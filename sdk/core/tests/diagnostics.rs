@@ -80,7 +80,7 @@ impl Subscriber for WarningLog {
 }
 
 /// Runs `work`, and counts all warnings so far that name `subject`.
-fn warnings_after(subject: &str, work: impl FnOnce()) -> usize {
+pub(crate) fn warnings_after(subject: &str, work: impl FnOnce()) -> usize {
     static INSTALL: Once = Once::new();
     INSTALL.call_once(|| tracing::subscriber::set_global_default(WarningLog).unwrap());
     work();

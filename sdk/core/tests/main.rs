@@ -7,6 +7,7 @@ extern crate abide_sdk as abide;
 
 mod chaos;
 mod conversions;
+mod defaults;
 mod diagnostics;
 mod eager;
 mod encodings;
@@ -15,4 +16,5 @@ mod levels;
 mod machine;
 mod non_finite;
 mod random;
+mod settled;
 mod stored;

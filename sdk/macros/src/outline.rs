@@ -55,7 +55,8 @@ fn collect(tokens: TokenStream, context: &Ident, calls: &mut Vec<ContextCall>) {
             [TokenTree::Ident(receiver), TokenTree::Punct(dot), TokenTree::Ident(method), rest @ ..]
                 if receiver == context && dot.as_char() == '.' =>
             {
-                let method = method.to_string();
+                // Both write the same journal entry, so a deploy may replace one with the other.
+                let method = if method == "run_blocking" { "run".to_owned() } else { method.to_string() };
                 let name = NAMED.contains(&method.as_str()).then(|| literal_argument(rest)).flatten();
                 if !UNJOURNALED.contains(&method.as_str()) {
                     calls.push(ContextCall { method, name: name.unwrap_or_default() });
@@ -95,6 +96,18 @@ pub(crate) fn compare_argument(ty: &syn::Type) -> TokenStream {
     })
 }
 
+/// Generates the statement that adds the random defaults of `ty` to the `input` of a flow.
+pub(crate) fn add_defaults(ty: &syn::Type) -> TokenStream {
+    let outline = quote!(::abide::__private::outline);
+    quote! {
+        let input = {
+            #[allow(unused_imports)]
+            use #outline::{NotRecodable as _, Recodable as _};
+            (&#outline::TypeOf::<#ty>(::core::marker::PhantomData)).with_defaults(input)
+        };
+    }
+}
+
 /// Generates the method for `entity`. `named` pairs each handler with a name under which it is registered.
 pub(crate) fn method(entity: &Ident, named: &[(&HandlerMethod, LitStr)]) -> TokenStream {
     let outline = quote!(::abide::__private::outline);
@@ -125,6 +138,17 @@ pub(crate) fn method(entity: &Ident, named: &[(&HandlerMethod, LitStr)]) -> Toke
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn blocking_step_has_the_outline_of_a_plain_one() {
+        let method: ImplItemFn = syn::parse_quote! {
+            async fn print(&self, cx: &mut Flow) {
+                cx.run_blocking("render", render).await;
+            }
+        };
+        let ContextCall { method, name } = &context_calls(&method)[0];
+        assert_eq!([method, name], ["run", "render"]);
+    }
 
     #[test]
     fn queries_are_operations() {

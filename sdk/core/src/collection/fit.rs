@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use super::key;
 use crate::json::losses::{Loss, LossKind, recode_losses};
 use crate::json::{Recode, ignored_members};
+use crate::random_defaults::TwoDecodings;
 use crate::service::{Executable, Fields, StateError};
 use crate::state::capture::capture;
 
@@ -67,6 +68,13 @@ impl CollectionField {
     /// The reason why the code cannot find or read the entry.
     pub fn compare(&self, key: &[u8], value: &[u8]) -> EntryLosses {
         (self.check)(key, value, self.recode)
+    }
+
+    /// Returns the paths of the members that the JSON `value` lacks, and whose defaults are random. Runs user code.
+    #[must_use]
+    pub fn random_paths(&self, value: &[u8]) -> BTreeSet<String> {
+        let decodings = self.recode.and_then(|recode| TwoDecodings::of(value, recode));
+        decodings.map(|decodings| decodings.random_paths()).unwrap_or_default()
     }
 }
 

@@ -13,8 +13,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::cursor::EntryCursor;
+use super::defaults::read_entry;
 use super::fit::check_log_entry;
-use super::handle::{CollectionHandle, FieldEntries, decode};
+use super::handle::{CollectionHandle, FieldEntries};
 use super::inline;
 use crate::state::nan;
 
@@ -147,7 +148,7 @@ impl<T: Serialize + DeserializeOwned> Log<T> {
         let head = self.head();
         let value =
             (head.first..head.end()).contains(&index).then(|| self.handle.current().lock().get(&key(index)))??;
-        Some(decode(&value))
+        Some(read_entry(&value))
     }
 
     /// Iterates over the entries in a range of indices, reading them as it goes. Use `rev` to start at the newest.
@@ -162,7 +163,7 @@ impl<T: Serialize + DeserializeOwned> Log<T> {
             Bound::Excluded(index) => *index,
             Bound::Unbounded => u64::MAX,
         };
-        self.cursor(from, to).map(|(_, value)| decode(&value))
+        self.cursor(from, to).map(|(_, value)| read_entry(&value))
     }
 
     /// Iterates over all entries, like [`Log::range`].

@@ -11,8 +11,9 @@ use serde::de::{DeserializeOwned, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use super::defaults::read_entry;
 use super::fit::check_map_entry;
-use super::handle::{CollectionHandle, FieldEntries, decode, decode_replaced};
+use super::handle::{CollectionHandle, FieldEntries, decode_replaced};
 use super::inline::PendingEntries;
 use super::key;
 use super::range::MapRange;
@@ -132,7 +133,7 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     where
         K: Borrow<Q>,
     {
-        self.stored(key).map(|value| decode(&value))
+        self.stored(key).map(|value| read_entry(&value))
     }
 
     /// Returns whether the map has an entry for `key`.
@@ -248,7 +249,7 @@ impl<K: Ord + Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map
     {
         let entries =
             MapRange::new::<Q>(&self.handle, encode_bound(range.start_bound()), encode_bound(range.end_bound()));
-        entries.map(|(key, value)| (key, decode(&value)))
+        entries.map(|(key, value)| (key, read_entry(&value)))
     }
 
     /// Iterates over all entries, like [`Map::range`].

@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::cursor::EntryCursor;
+use super::defaults::with_random_defaults;
 use super::fit::{EntryFit, check_key};
 use super::handle::{decode, misfit, shown_key};
 use super::{Log, Map, key};
@@ -45,7 +46,8 @@ fn fits<V: DeserializeOwned>(value: &[u8]) -> bool {
 }
 
 impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V> {
-    /// Rewrites the entries whose key or value no longer fits the map's types. Entries that fit are left alone.
+    /// Rewrites the entries whose key or value no longer fits the map's types. In a turn, it also stores the members
+    /// with a random default that the other entries lack.
     ///
     /// `convert` receives such an entry in its old types, and returns the new entry, or `None` to remove it. Use
     /// `serde_json::Value` to accept any stored form.
@@ -94,6 +96,9 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         let mut has_rekeyed = false;
         for (old_key, old_value) in portion.entries {
             if check_key::<K>(&old_key) == EntryFit::Fits && fits::<V>(&old_value) {
+                if let Some(value) = with_random_defaults::<V>(&old_value) {
+                    self.handle.lock().write(old_key, Some(&old_value), Some(value));
+                }
                 continue;
             }
             let decoded = key::decode_as(&old_key).unwrap_or_else(|reason| misfit::<OldK>(&reason));
@@ -133,9 +138,14 @@ impl<T: Serialize + DeserializeOwned> Log<T> {
     #[must_use = "the migration is incomplete until it returns `None`"]
     pub fn migrate<Old: DeserializeOwned>(&mut self, from: u64, mut convert: impl FnMut(Old) -> T) -> Option<u64> {
         let portion = Portion::read(self.cursor(from, u64::MAX));
-        for (key, old) in portion.entries.into_iter().filter(|(_, value)| !fits::<T>(value)) {
-            let value = self.handle.encode(&convert(decode(&old)))?;
-            self.handle.lock().write(key, Some(&old), Some(value));
+        for (key, old) in portion.entries {
+            let value = match fits::<T>(&old) {
+                true => with_random_defaults::<T>(&old),
+                false => Some(self.handle.encode(&convert(decode(&old)))?),
+            };
+            if value.is_some() {
+                self.handle.lock().write(key, Some(&old), value);
+            }
         }
         portion.next?.last_chunk().copied().map(u64::from_be_bytes)
     }

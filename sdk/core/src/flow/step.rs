@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use abide_model::causes::with_causes;
 use abide_model::command::Next;
 use abide_model::id::Millis;
-use abide_model::protocol::Failure;
+use abide_model::protocol::{Failure, NotificationResult};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use super::limit::{Limit, StepLimits};
 use super::operation::{Watch, content};
 use crate::attempt::probe::observe;
-use crate::attempt::replay::{OpId, OpResult, Replay, StartCondition, StepExecution};
+use crate::attempt::replay::{JournaledValue, OpId, OpResult, Replay, StartCondition, StepExecution};
 use crate::attempt::{bounded, other_type};
 use crate::error::{Retryable, StepError, Terminal};
 use crate::retry::RetryPolicy;
@@ -153,7 +153,7 @@ where
     /// Journals the result of the action, unless the step will be retried.
     fn journal(&self, begun: &Begun, since: Millis, result: Result<T, StepError>) {
         let result = match result {
-            Ok(value) => Encoded::verified(&value)
+            Ok(value) => Encoded::in_step(&value)
                 .and_then(Encoded::lossless)
                 .map_err(|reason| Failure::new(500, format!("the result of step `{}`: {reason}", self.name))),
             Err(error) => match error.into_terminal() {
@@ -191,6 +191,15 @@ where
         }
     }
 
+    /// Another build may have journaled the result, so it can lack members of `T`.
+    fn finish_recorded(&mut self, completion: u32, mut result: OpResult) -> Poll<Result<T, Terminal>> {
+        if let Ok(NotificationResult::Value(value)) = &mut result {
+            let json = std::mem::take(&mut value.content);
+            value.content = JournaledValue::StepResult { completion }.with_defaults::<T>(json);
+        }
+        self.finish(result)
+    }
+
     fn decode(&self, value: &Bytes) -> Poll<Result<T, Terminal>> {
         match wire::parse(value).inspect(|_| wire::compare_recoded::<T>(value)) {
             Ok(value) => Poll::Ready(Ok(value)),
@@ -222,7 +231,7 @@ where
                 }
                 StepState::Waiting { mut begun, action } => {
                     if let Poll::Ready(result) = begun.watch.poll(cx) {
-                        return self.finish(result);
+                        return self.finish_recorded(begun.completion, result);
                     }
                     let may_run = match &mut self.limits {
                         None => self.replay.borrow_mut().may_run(begun.op, self.start),
