@@ -154,7 +154,10 @@ mod new {
 async fn assigned_default_is_indexed_and_survives_a_new_default(world: World) {
     let client = world.client();
     client.object::<old::Contract>("turn").sign(0).await.unwrap();
-    client.object::<old::Contract>("flow").sign_in_flow(0).await.unwrap();
+    client.object::<old::Contract>("flow").sign_in_flow(1).await.unwrap();
+    for key in ["flow", "unchanged new key"] {
+        client.object::<old::Contract>(key).sign_in_flow(0).await.unwrap();
+    }
     assert_eq!(client.count(old::Contract::by_price().eq(0_u32)).await.unwrap().count, 2);
     world.deploy(World::builder().bind::<new::Contract>()).await;
     for key in ["turn", "flow"] {
