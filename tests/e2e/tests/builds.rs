@@ -171,9 +171,9 @@ async fn check_through_any_node_or_s3_finds_the_same_until_the_state_is_migrated
     let command = |node: &e2e::cluster::Node| Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress);
     command(cluster.node(0)).ok("snapshot create");
     let (code, saved) = check(&bucket);
-    let found = (code, &saved["findings"][1]["id"], &saved["read"]["objects"]);
+    let found = (code, &saved["findings"][0]["id"], &saved["read"]["objects"]);
     assert_eq!(found, (Some(1), &json!("hidden:Order.audited"), &json!(ORDERS)), "{saved}");
-    assert_eq!(saved["findings"][0]["id"], "unknown:", "snapshots cannot verify a rolling deploy");
+    assert_eq!(saved["rollback"]["risks"][0]["id"], "unknown:", "snapshots do not describe the running code");
     let is_migration = |note: &Value| note["id"] == "migrated:Order.cents";
     for place in 0..4 {
         let (_, live) = check(cluster.node(place).admin.base());

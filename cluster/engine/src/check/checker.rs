@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use super::FindingKind::{Migrated, Needed, Removed, Unknown, Unneeded};
 use super::code::{BuildCode, RunningBuild};
 use super::export::WorkKind;
 use super::indexes::IndexCheck;
-use super::rollback::{Risk, RiskPeriod};
+use super::rollback::Risk;
 use super::tally::Tally;
-use super::{CheckError, CheckReport, ExportIndex, ExportPage, FindingKind, NewBuild, Rollback};
+use super::{CheckError, CheckReport, ExportIndex, ExportPage, NewBuild, Rollback};
 use super::{interfaces, leftovers, rollback, state, work};
 
 pub(super) struct Checker<'a> {
@@ -76,9 +77,7 @@ impl<'a> Checker<'a> {
     pub(super) fn finish(&self, mut tally: Tally) -> CheckReport {
         let read = tally.read;
         let stored_indexes = std::mem::take(&mut tally.indexes);
-        let is_note = |kind| {
-            matches!(kind, FindingKind::Removed | FindingKind::Migrated | FindingKind::Needed | FindingKind::Unneeded)
-        };
+        let is_note = |kind| matches!(kind, Removed | Migrated | Needed | Unneeded | Unknown);
         let (mut notes, mut findings): (Vec<_>, Vec<_>) = tally.into_findings().partition(|found| is_note(found.kind));
         let new = &self.new;
         if let Some(running) = self.running.code {
@@ -96,7 +95,7 @@ impl<'a> Checker<'a> {
             risks.extend(self.indexes.risks(&stored_indexes, new, &notes).into_iter().map(Risk::of_overlap));
         }
         if self.index.has_rolling_deploys() {
-            let of_overlap = risks.iter().filter(|risk| risk.period == RiskPeriod::Overlap);
+            let of_overlap = risks.iter().filter(|risk| risk.fails_rolling_deploy());
             findings.extend(of_overlap.map(|risk| risk.finding.clone()));
         }
         findings.sort_by(|one, other| one.service.cmp(&other.service));

@@ -2,7 +2,7 @@
 
 use abide_sdk::__private::{Loss, LossKind};
 
-use super::FindingKind::{Hidden, Lost, Unchecked};
+use super::FindingKind::{Hidden, Lost, Unchecked, Unknown};
 use super::tally::{Item, Place, Tally};
 
 const KEEP_NAME: &str = "if it was renamed, add `#[serde(alias = \"…\")]` with its old name; if its data is no longer \
@@ -27,6 +27,12 @@ pub(super) fn add_loss(loss: &Loss, value: Place<'_>, item: Item<'_>, tally: &mu
             Lost,
             "the new code encodes this value differently after it has read it",
             "keep the stored form; if both forms mean the same, accept this finding",
+        ),
+        // An unchanged type has such a member too, for example a `serde_json::Value` in a tagged enum.
+        LossKind::Unchecked if item.unit == "flow" && !loss.path.is_empty() => add(
+            Unknown,
+            "the check cannot decide whether the new code reads this member",
+            "if its type has changed, compare the two types yourself",
         ),
         LossKind::Unchecked => add(
             Unchecked,

@@ -6,7 +6,7 @@ use serde::Serialize;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct CheckReport {
-    /// The data and work that the new build would harm, ordered by type. On a cluster, it also has the
+    /// The data and work that the new build would harm, ordered by type. On a cluster, it also has the known
     /// [risks](Rollback::risks) of the time in which both builds run.
     pub findings: Vec<Finding>,
     /// Deliberate changes, accepted findings, and old code that is needed or can be deleted.
@@ -84,7 +84,7 @@ pub enum FindingKind {
     Unneeded,
     /// A risk: the two builds cannot share their data or work.
     Rollback,
-    /// A risk: the check cannot compare this part of the two builds.
+    /// A risk or a note: the check cannot compare this part of the two builds. It never fails a deploy.
     Unknown,
     /// An index lists objects under other values than their handlers see.
     Misindexed,
@@ -94,6 +94,8 @@ pub enum FindingKind {
     Duplicated,
     /// A public index, an anonymous read or a Postgres column changes, so the queries of other programs may fail.
     Changed,
+    /// Stored data lacks a member whose default differs at each load.
+    Random,
 }
 
 impl FindingKind {
@@ -114,6 +116,7 @@ impl FindingKind {
             Self::Indexed => "indexed",
             Self::Duplicated => "duplicated",
             Self::Changed => "changed",
+            Self::Random => "random",
         }
     }
 }

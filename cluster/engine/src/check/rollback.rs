@@ -31,8 +31,8 @@ const FINISH_FLOWS: &str =
 
 /// The time from which a risk applies.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum RiskPeriod {
-    /// As soon as both builds run, so the risk fails the deploy of a cluster.
+enum RiskPeriod {
+    /// As soon as both builds run.
     Overlap,
     /// After a rollback. During a deploy, work at most waits for a node with the new build.
     AfterRollback,
@@ -40,7 +40,7 @@ pub(super) enum RiskPeriod {
 
 pub(super) struct Risk {
     pub(super) finding: Finding,
-    pub(super) period: RiskPeriod,
+    period: RiskPeriod,
 }
 
 impl Risk {
@@ -52,6 +52,11 @@ impl Risk {
         let message = "the nodes run different programs, and this check compares only the one that answered";
         let remedy = "check against a node of each program, and then accept this risk";
         Self::of_overlap(Finding::new(Unknown, Place { service: "", subject: "" }, message, remedy))
+    }
+
+    /// An unknown risk does not fail it, because unchanged types such as tagged enums have one in every deploy.
+    pub(super) fn fails_rolling_deploy(&self) -> bool {
+        self.period == Overlap && self.finding.kind != Unknown
     }
 
     fn of_rollback(finding: Finding) -> Self {

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use abide_model::collection::{CollectionChange, EntryChange};
 use abide_sdk::__private::{
     CollectionField, EntryFit, EntrySource, StateFit, collection_fields, compare_state, entry_key_json,
-    needs_other_code,
+    needs_other_code, random_state_paths,
 };
 use abide_sdk::service::{Executable, Fields, StateError};
 
-use super::FindingKind::{Hidden, Lost, Migrated, Removed, Unreadable};
+use super::FindingKind::{Hidden, Lost, Migrated, Random, Removed, Unreadable};
 use super::checker::guarded;
 use super::export::{ExportedEntries, ExportedObject};
 use super::indexes::IndexCheck;
@@ -23,6 +23,11 @@ const CONVERT_ENTRIES: &str = "keep types that read the stored entries, for exam
     `#[serde(default)]`; or convert them with `Map::migrate` or `Log::migrate`, and accept this finding";
 const USE_READER: &str = "deploy a build that has the migrated fields, or convert them back with `migrate`; on this \
     build, calls of these objects fail with 503 and their stored work waits";
+const RANDOM_DEFAULT: &str = "the stored value lacks this member, and its default differs at each load";
+const STORE_FIELD: &str =
+    "use an `Option` or a constant default; or accept this finding, and run `abide state migrate` after the deploy";
+const STORE_ENTRIES: &str = "use an `Option` or a constant default; or accept this finding, and call `Map::migrate` or \
+    `Log::migrate` in a turn after the deploy";
 
 /// Checks an object against `code`, which is `None` if the new build lacks its type.
 pub(super) fn check_object(
@@ -56,6 +61,10 @@ pub(super) fn check_object(
             add_differences(&comparison.fit, service, item, tally);
             for loss in &comparison.losses {
                 add_loss(loss, whole, item, tally);
+            }
+            let find_random = || random_state_paths(code, &object.fields, &comparison.loaded);
+            for path in guarded(|| EntrySource::attach(Some(&heads), find_random)).unwrap_or_default() {
+                tally.add(Random, Place { service, subject: &path }, item, RANDOM_DEFAULT, STORE_FIELD);
             }
             indexes.check_object(object, &comparison, tally);
         }
@@ -161,9 +170,11 @@ pub(super) fn check_entries(code: Option<&dyn Executable>, batch: &ExportedEntri
 
 fn check_fit(object: &ExportedObject, field: &CollectionField, entries: &[EntryChange], tally: &mut Tally) {
     for entry in entries {
-        let compared = guarded(|| field.compare(&entry.key, entry.value.as_deref().unwrap_or_default()));
+        let json = entry.value.as_deref().unwrap_or_default();
+        let random_paths = field.random_paths(json);
+        let compared = guarded(|| field.compare(&entry.key, json));
         let compared = compared.unwrap_or_else(|panic| Err(EntryFit::UnreadableValue(panic)));
-        if compared.as_ref().is_ok_and(BTreeSet::is_empty) {
+        if compared.as_ref().is_ok_and(BTreeSet::is_empty) && random_paths.is_empty() {
             continue;
         }
         let name = format!("{}[{}]", object.key, entry_key_json(&entry.key).unwrap_or_default());
@@ -175,6 +186,10 @@ fn check_fit(object: &ExportedObject, field: &CollectionField, entries: &[EntryC
                 let value = Place { subject: &format!("{}[]", field.name), ..place };
                 for loss in &losses {
                     add_loss(loss, value, item, tally);
+                }
+                for path in &random_paths {
+                    let member = Place { subject: &format!("{}{path}", value.subject), ..place };
+                    tally.add(Random, member, item, RANDOM_DEFAULT, STORE_ENTRIES);
                 }
             }
             Err(EntryFit::UnreadableKey(reason)) => add(Unreadable, &format!("the key does not decode: {reason}")),

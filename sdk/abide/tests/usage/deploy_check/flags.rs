@@ -231,7 +231,7 @@ fn release_without_a_node_count_is_a_cluster_unless_it_lists_one_node() {
 }
 
 #[test]
-fn cluster_with_different_programs_fails_the_check() {
+fn cluster_with_different_programs_has_an_unknown_risk() {
     let runtime = Runtime::new().unwrap();
     for has_other_builds in [false, true] {
         let code = r#""partitions":1,"nodes":3,"deployed":[],"code":{"kept":[],"current":[]}"#;
@@ -239,7 +239,8 @@ fn cluster_with_different_programs_fails_the_check() {
         let export = Router::new().route("/export", get(async move || index));
         let url = serve_mock(&runtime, export.route("/export/0", get(async || LAST_PAGE)));
         let (code, report) = check_json::<old::Meter>(&url, &[]);
-        assert_eq!(code != 0, has_other_builds, "{report}");
+        assert_eq!(code, 0, "{report}");
+        assert_eq!(report["rollback"]["risks"][0]["id"] == "unknown:", has_other_builds, "{report}");
     }
 }
 

@@ -166,10 +166,11 @@ async fn each_change_that_the_running_build_cannot_follow_is_named(world: World)
 }
 
 #[test]
-fn risks_on_a_cluster_fail_the_deploy_unless_they_only_add_code() {
+fn risks_on_a_cluster_fail_the_deploy_unless_they_are_unknown_or_only_add_code() {
     Trio::run(Registry::builder().bind::<old::Shop>().build(), async |trio| {
         let mut report = trio.check(0, Registry::builder().bind::<new::Shop>().bind::<Till>().build()).await;
-        let expected = [FIELD_RISKS, &["rollback:Shop.order().note", "rollback:Shop.close"]].concat();
+        let mut expected = [FIELD_RISKS, &["rollback:Shop.order().note", "rollback:Shop.close"]].concat();
+        expected.retain(|id| *id != "unknown:Shop.tagged");
         for id in &expected {
             assert!(ids(&report.findings).contains(id), "{id}: {report}");
             assert_eq!(report.to_string().lines().filter(|line| line.trim() == *id).count(), 1, "{report}");
@@ -177,7 +178,9 @@ fn risks_on_a_cluster_fail_the_deploy_unless_they_only_add_code() {
         }
         assert!(report.is_safe(), "{report}");
         assert_eq!(ids(&report.notes), expected);
-        assert_eq!(ids(&report.rollback.risks), ["rollback:Shop.open", "rollback:Till"]);
+        assert_eq!(ids(&report.rollback.risks), ["unknown:Shop.tagged", "rollback:Shop.open", "rollback:Till"]);
+        let unchanged = trio.check(0, Registry::builder().bind::<old::Shop>().build()).await;
+        assert!(unchanged.is_safe() && unchanged.rollback.verdict == Verdict::Unknown, "{unchanged}");
         assert_eq!(ids(&trio.check(0, Registry::builder().build()).await.findings), ["rollback:Shop"]);
     });
 }

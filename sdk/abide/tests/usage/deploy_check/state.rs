@@ -170,7 +170,8 @@ fn follower_of_a_cluster_checks_all_partitions() {
 fn rename_removal_or_migration_on_a_cluster_fails_without_stored_objects() {
     Trio::run(Registry::builder().bind::<Cart>().build(), async |trio| {
         let report = trio.check(0, Registry::builder().bind::<explicit::Cart>().build()).await;
-        assert_eq!(ids(&report.findings), ["unknown:Cart.migrate", "rollback:Cart.coupon", "rollback:Cart.total"]);
+        assert_eq!(ids(&report.findings), ["rollback:Cart.coupon", "rollback:Cart.total"]);
+        assert!(ids(&report.rollback.risks).contains(&"unknown:Cart.migrate"), "{report}");
         let report = trio.check(0, Registry::builder().bind::<renamed::Cart>().build()).await;
         assert!(ids(&report.findings).contains(&"rollback:Cart.coupon"), "{report}");
         let report = trio.check(0, Registry::builder().bind::<aliased::Cart>().build()).await;

@@ -1,5 +1,7 @@
 //! Stored values, compared with their encoding by the new build.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use abide::Log;
 use abide::prelude::*;
 use abide::testing::World;
@@ -53,7 +55,18 @@ enum Payment {
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "type")]
 enum Event {
-    Shipped { code: Option<u32> },
+    Shipped {
+        code: Option<u32>,
+    },
+    Scanned {
+        #[serde(default = "next_scan")]
+        id: u64,
+    },
+}
+
+fn next_scan() -> u64 {
+    static SCANS: AtomicU64 = AtomicU64::new(0);
+    SCANS.fetch_add(1, Ordering::Relaxed)
 }
 
 #[derive(Deserialize)]
@@ -128,12 +141,20 @@ fn buffered_member_at_the_end_of_a_long_list_is_lost() {
     assert_findings(&json!({ "events": events }), &expected);
 }
 
+#[test]
+fn random_default_is_a_finding_only_where_state_lacks_its_member() {
+    assert_findings(&json!({ "events": [{ "type": "Scanned", "id": 1 }] }), &[]);
+    let expected = ["random:facts.events[].id", "random:history[].events[].id"];
+    assert_findings(&json!({ "events": [{ "type": "Scanned" }] }), &expected);
+}
+
 #[abide::test(bind(Parcel))]
-async fn buffered_member_of_a_signal_without_serialize_is_unchecked(world: World) {
+async fn buffered_member_of_a_signal_without_serialize_is_a_note(world: World) {
     let notice = json!({ "type": "Late", "days": 2 });
     let flow = world.client().object::<Parcel>("a").track().send().await.unwrap();
     world.client().invocation(flow.id).signal("notice", &notice).await.unwrap();
     world.advance(SECOND).await;
     let report = world.check(World::builder().bind::<TypedParcel>()).await;
-    assert_eq!(ids(&report.findings), ["unchecked:Parcel.track.days"], "{report}");
+    assert!(report.is_safe(), "{report}");
+    assert_eq!(ids(&report.notes), ["unknown:Parcel.track.days"], "{report}");
 }
