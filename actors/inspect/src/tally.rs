@@ -6,10 +6,11 @@ use std::ops::ControlFlow;
 use abide_api::{HandlerNow, Status, Time, TroubleKind};
 use abide_model::error::NO_CODE;
 use abide_model::id::{InvocationId, ObjectId};
-use abide_model::table::{Counts, Failures, Group, Listing, Listings, StatusKind, Table};
+use abide_model::table::{Counts, Failures, Group, Invocations, Listing, Listings, StatusKind, Table};
 use abide_model::view::{RawView, ReadError, RowKey, View};
 
 use crate::invocation::{status, time};
+use crate::transaction::passing_obstacle;
 use crate::{Budget, key_after, visit};
 
 /// Maximum number of distinct causes. Invocations with further causes are only counted.
@@ -31,6 +32,7 @@ pub struct Tally {
 /// A cause of trouble that invocations share: the same handler fails in the same way.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cause {
+    /// [`TroubleKind::Held`] stands for postponed transactions.
     pub kind: TroubleKind,
     pub service: String,
     pub handler: String,
@@ -80,7 +82,11 @@ impl Tally {
         {
             let service = group.service.clone();
             let handler = group.handler.clone();
-            let cause = Cause { kind, service, handler, failure: group.detail.clone() };
+            let row = view.get::<Invocations>(&oldest.invocation)?;
+            let cause = match row.as_ref().and_then(passing_obstacle) {
+                Some(_) => Cause { kind: TroubleKind::Held, service, handler, failure: String::new() },
+                None => Cause { kind, service, handler, failure: group.detail.clone() },
+            };
             let failed = if kind == TroubleKind::Paused { None } else { first_failed(view, &group, histories)? };
             let (since, oldest) = failed.unwrap_or((oldest.at.0, oldest.invocation));
             self.affect(cause, Affected { count, oldest, since: time(since) });

@@ -4,9 +4,10 @@ use std::ops::ControlFlow;
 
 use abide_api::{Cause, Content, PartSummary, TransactionSummary};
 use abide_model::command::{Invoke, Target};
+use abide_model::error::{HANDLER_HELD, INDEX_NOT_READY, KEY_BUSY, VALUE_TAKEN};
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionKey};
-use abide_model::table::{InvocationRow, Invocations, Objects, Prepared, Table};
-use abide_model::transaction::PartAddress;
+use abide_model::table::{InvocationRow, Invocations, Objects, Prepared, Status, Table, TransactionLines};
+use abide_model::transaction::{DEADLOCK_NOTE, PartAddress, line_anchor};
 use abide_model::view::{RawView, ReadError, RowKey, View};
 
 use crate::invocation::{name, time};
@@ -37,6 +38,26 @@ pub(crate) fn add_inputs(transaction: &mut TransactionSummary, own: Content, lat
     for (part, input) in transaction.parts.iter_mut().zip(inputs) {
         part.input = Some(input);
     }
+}
+
+/// Returns the obstacle of a transaction that backs off although nothing is broken.
+pub(crate) fn passing_obstacle(row: &InvocationRow) -> Option<&str> {
+    let is_postponed = row.target.as_ref()?.part.is_some() && matches!(row.status, Some(Status::BackingOff(_)));
+    let failure = row.last_failure.as_ref().filter(|_| is_postponed)?;
+    let is_passing = [KEY_BUSY, HANDLER_HELD, INDEX_NOT_READY, VALUE_TAKEN].contains(&failure.stable_code()?);
+    (is_passing && !failure.message.ends_with(DEADLOCK_NOTE)).then_some(&failure.message)
+}
+
+/// Returns the oldest member of the line in which the transaction `id` is parked.
+pub(crate) fn awaited_in_line(
+    view: &dyn RawView,
+    id: InvocationId,
+    target: &Target,
+) -> Result<Option<InvocationId>, ReadError> {
+    if target.part.is_none() || !view.get::<TransactionLines>(&id)?.is_some_and(|member| member.is_parked) {
+        return Ok(None);
+    }
+    Ok(view.get::<TransactionLines>(&line_anchor(target))?.and_then(|ends| InvocationId::from_bytes(&ends.next)))
 }
 
 /// The request whose response a prepared turn awaits.

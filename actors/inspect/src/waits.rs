@@ -21,7 +21,7 @@ use abide_model::view::{RawView, ReadError, View};
 use crate::invocation::time;
 use crate::journal::{self, target};
 use crate::permits;
-use crate::transaction::awaited_request;
+use crate::transaction::{awaited_in_line, awaited_request, passing_obstacle};
 use crate::value::failure;
 
 /// Maximum number of journal entries searched for pending commands, newest first. Older commands are not reported.
@@ -81,6 +81,17 @@ fn find_wait(
         others: 0,
     };
     let alone = |cause| Wait { link: link(cause), ..Wait::default() };
+    if let Some(oldest) = awaited_in_line(view, id, &of)? {
+        let callee = "an earlier transaction on the same objects".to_owned();
+        return Ok(Some(Wait {
+            on: vec![oldest],
+            ..alone(Cause::Result { callee, callee_id: Some(oldest.to_string()) })
+        }));
+    }
+    if let Some(obstacle) = passing_obstacle(&row) {
+        let cause = Cause::Key { holder: Some(format!("its next try: {obstacle}")), ahead: 1 };
+        return Ok(Some(Wait { link: WhyLink { failed: None, ..link(cause) }, ..Wait::default() }));
+    }
     let last = row.last_failure.as_ref();
     let lacks_code = last.is_some_and(|failure| failure.code == u32::from(NO_CODE.0));
     Ok(Some(match &row.status {

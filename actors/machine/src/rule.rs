@@ -17,6 +17,7 @@ pub(crate) mod index;
 pub(crate) mod letter;
 pub(crate) mod life;
 pub(crate) mod limit;
+pub(crate) mod line;
 pub(crate) mod listing;
 pub(crate) mod mailbox;
 pub(crate) mod named_timer;

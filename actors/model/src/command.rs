@@ -526,6 +526,9 @@ pub struct Append {
     /// The unique indexes that the code declares, if the messages set state. Since [`crate::level::TRANSACTIONS`].
     #[prost(message, repeated, tag = "8")]
     pub unique: Vec<IndexDefinition>,
+    /// Whether the leader only clears [`crate::table::InvocationRow::is_withdrawable`], before it runs the attempt.
+    #[prost(bool, tag = "9")]
+    pub confirms_start: bool,
     /// The [`Outcome::owner`], as far as the attempt knows it. Ignored before [`crate::level::AUTHORIZATION`].
     #[prost(message, optional, boxed, tag = "70")]
     pub owner: Option<Box<ResultOwner>>,

@@ -3,7 +3,7 @@
 //! Old and new builds must apply an entry identically, so a changed rule compares the entry's level with a constant.
 //! The constants never change, because old logs contain entries of every level. [`crate::codec`] lists the releases.
 
-use crate::codec::{LEVEL_8, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14};
+use crate::codec::{LEVEL_8, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14, LEVEL_15};
 use crate::error::BUILD_TOO_OLD;
 use crate::protocol::Failure;
 
@@ -231,3 +231,9 @@ pub const DEPLOYED_WATCHES: u8 = LEVEL_14;
 pub const SCOPE_RULES: u8 = LEVEL_14;
 /// Data can be imported from Restate. Nodes check this level before they create such a command.
 pub const IMPORTS: u8 = LEVEL_14;
+/// Sent transactions on the same keys wait for a postponed one.
+pub const ORDERED_TRANSACTIONS: u8 = LEVEL_15;
+/// A leader reports a later part whose code is held, and its transaction frees the earlier keys.
+pub const HELD_PARTS: u8 = LEVEL_15;
+/// A named timer can be withdrawn until its leader confirms the start.
+pub const TIMER_STARTS: u8 = LEVEL_15;

@@ -70,6 +70,7 @@
 //! | 45 | [`ImportLinks`] | invocation | its counterpart on the source of an import |
 //! | 46 | [`AwayKeys`] | service, key, position u64 | the mark of a key that is still there, or an invocation that waits for it |
 //! | 4A | [`ImportAliases`] | an id on that source | the id of the same invocation here |
+//! | 4B | [`TransactionLines`] | invocation, or the anchor of a line | its neighbours among the waiting transactions |
 
 mod encoding;
 mod fields;
@@ -106,7 +107,7 @@ use crate::raw::{ReadError, RowKey};
 use crate::scope_rule::ScopeRulesRow;
 use crate::subscription::{SourceId, SourceRow, SubscriptionsRow};
 use crate::timer::NamedTimerRow;
-use crate::transaction::{LaterPartsRow, PreparedRow};
+use crate::transaction::{LaterPartsRow, LineRow, PreparedRow};
 pub use fields::*;
 pub use listing::*;
 pub use owner::RowOwner;
@@ -617,6 +618,12 @@ table! {
     UnauditedErasures, 0x35, "unaudited erasures", ErasureId => UnauditedRow,
     |key, out| { out.rest(&key.0.to_be_bytes()); }, |parts| { ErasureId::from_bytes(parts.rest()) },
     |_key, _value| RowOwner::FirstChild
+}
+table! {
+    /// Since [`crate::level::ORDERED_TRANSACTIONS`].
+    TransactionLines, 0x4B, "transaction lines", InvocationId => LineRow,
+    |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
+    |key, _value| RowOwner::invocation(*key)
 }
 table! {
     /// Since [`crate::level::NAMED_TIMERS`].

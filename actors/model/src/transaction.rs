@@ -4,6 +4,7 @@
 //! represents the transaction: it has the id, the result and the requests of the later parts. A *position* is a part's
 //! place in the caller's list, from 0.
 
+mod line;
 mod obstacle;
 mod request;
 pub mod results;
@@ -11,7 +12,8 @@ pub mod results;
 use bytes::Bytes;
 use prost::Message;
 
-pub use self::obstacle::Obstacle;
+pub use self::line::{LineRow, line_anchor};
+pub use self::obstacle::{DEADLOCK_NOTE, Obstacle};
 pub use self::request::{PartRequest, encode, parse};
 use crate::command::{Access, Invoke, Target, Turn};
 use crate::id::{InvocationId, PartitionKey};

@@ -582,8 +582,12 @@ impl Driver {
     fn on_effect(&mut self, id: PartitionId, effect: Effect) -> Result<(), Fatal> {
         let Self { replicas, requests, attempts, due, host, .. } = self;
         match effect {
-            Effect::Enqueued { object, work } => host.push_work(object, work),
+            Effect::Enqueued { object, work } => {
+                attempts.watch_part(&work);
+                host.push_work(object, work);
+            }
             Effect::StillQueued { object, work } => {
+                attempts.watch_part(&work);
                 host.push_for(object, |object| HostEvent::StillQueued { object, work });
             }
             Effect::Start { invocation } => attempts.push_due(invocation),

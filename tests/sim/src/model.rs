@@ -15,6 +15,7 @@ mod initial;
 mod keep;
 mod kept;
 mod letter;
+mod line;
 mod order;
 mod part;
 mod permit;
@@ -87,6 +88,8 @@ pub(crate) struct PartitionModel {
     promises: BTreeMap<(ObjectId, String), PromiseModel>,
     limits: BTreeMap<LimitId, LimitModel>,
     prepared: BTreeMap<InvocationId, PreparedModel>,
+    /// The members of all lines of transactions, oldest first.
+    lines: Vec<line::LineMember>,
     unique: UniqueModel,
     erasures: ErasuresModel,
     /// The due time and the first invocation of each portion of waiters that a leader has yet to wake.

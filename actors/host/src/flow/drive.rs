@@ -401,6 +401,7 @@ impl<P: Port> AttemptTask<P> {
             owner: self.owner.as_ref().and_then(FlowOwner::for_append),
             incarnation: self.incarnation,
             version: if has_only_failures { String::new() } else { self.version.clone() },
+            confirms_start: false,
         }
     }
 

@@ -26,7 +26,7 @@ use prost::Message as _;
 use crate::decoded::{DecodedFlow, StepEntry};
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::index::unique;
-use crate::rule::{accept, complete, erasure, notify, removal, signal, start, trace};
+use crate::rule::{accept, complete, erasure, named_timer, notify, removal, signal, start, trace};
 use crate::txn::Txn;
 
 /// The attempt whose append is being applied.
@@ -73,6 +73,10 @@ pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> 
         && accept::can_listen(&row)
         && matches!(row.status, Some(Status::Running(_)));
     if !is_current || erasure::erase_if_covered(txn, id, &row)? {
+        return Ok(());
+    }
+    if append.confirms_start {
+        named_timer::confirm_start(txn, id, *row);
         return Ok(());
     }
     let exclusive = row.target.as_ref().is_some_and(|target| target.writable_object().is_some());

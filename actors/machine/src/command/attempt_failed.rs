@@ -5,6 +5,7 @@
 //! | direct turn, whose request is not in the log | accepted first, but not started |
 //! | direct turn with a duplicate id | answered by the earlier invocation; the failure does not count |
 //! | direct turn of a key that is being erased | held; the failure does not count, and the activation is invalid |
+//! | a later part whose code is held, at any place of its mailbox | its transaction tries again ([`postpone`]) |
 //! | an outdated attempt, or a turn that does not hold its key | ignored |
 //! | a higher priority overtook a turn that ran early | the activation is invalid; the turn is offered again |
 //! | a part of a transaction | it fails, because earlier parts hold their keys; see [`postpone`] if no code ran |
@@ -19,7 +20,7 @@ mod form;
 
 use abide_model::command::{AttemptFailed, Form, Next, Outcome, Target};
 use abide_model::effect::{Answer, Effect};
-use abide_model::error::INVALID_REQUEST;
+use abide_model::error::{HANDLER_HELD, INVALID_REQUEST};
 use abide_model::id::InvocationId;
 use abide_model::level;
 use abide_model::protocol::Failure;
@@ -31,7 +32,7 @@ use abide_model::view::ReadError;
 use crate::rule::accept::{self, First};
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::control::kept;
-use crate::rule::{complete, erasure, mailbox, part, permit, postpone, retries, start, trace};
+use crate::rule::{complete, erasure, line, mailbox, part, permit, postpone, retries, start, trace};
 use crate::txn::Txn;
 
 pub(super) fn apply(txn: &mut Txn<'_>, request: u64, failed: AttemptFailed) -> Result<(), ReadError> {
@@ -59,8 +60,14 @@ pub(super) fn apply(txn: &mut Txn<'_>, request: u64, failed: AttemptFailed) -> R
         txn.emit(Effect::Abort { invocation: id, object: Some(object) });
         return Ok(());
     }
+    if is_held_part(txn, &row, &failed) {
+        return postpone::or_fail(txn, id, &row, failed.failure.unwrap_or_default(), Some(Obstacle::HeldCode));
+    }
     if !is_current(txn, &row, &failed, accepted_here)? {
         return offer_overtaken(txn, id, &row, &failed);
+    }
+    if line::must_wait(txn, id, &row)? {
+        return line::park(txn, id, row);
     }
     if part::of(&row).is_some() {
         let obstacle = failed.uncounted.then_some(Obstacle::MissingCode);
@@ -133,6 +140,16 @@ fn record(
     let code = failed.failure.as_ref().map_or(0, |failure| failure.code);
     trace::end_attempt(txn, id, row, SpanOutcome::Failure(code));
     Ok(())
+}
+
+/// A part that has run before the report arrives is not held, because its successor may have committed.
+fn is_held_part(txn: &Txn<'_>, row: &InvocationRow, failed: &AttemptFailed) -> bool {
+    txn.has_level(level::HELD_PARTS)
+        && part::of(row).is_some_and(|part| !part.is_first())
+        && matches!(row.status, Some(Status::Queued(_)))
+        && row.is_incarnation(failed.incarnation)
+        && failed.uncounted
+        && failed.failure.as_ref().is_some_and(|failure| failure.has_code(HANDLER_HELD))
 }
 
 /// Returns whether the failed attempt is the current one.

@@ -11,6 +11,7 @@
 //! | any other direct turn | the request enters the mailbox and runs again; the activation is invalid |
 //! | queued turn that holds the key, on the applied state | changes, messages and outcome take effect |
 //! | such a turn, direct or queued, with a later part or a new unique value | it is [`prepared`]; the activation is invalid |
+//! | such a turn that would overtake a postponed transaction | dropped; see [`line`](mod@line) |
 //! | any other queued turn | dropped; the invocation keeps its place in the mailbox |
 //! | turn of a key that is being erased | dropped; a direct one is held and runs again, and an earlier one is erased |
 //! | direct shared turn that names an outdated state | dropped; it runs again |
@@ -31,7 +32,8 @@ use crate::rule::accept::{self, First};
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::index::unique;
 use crate::rule::{
-    away, caller, collection, complete, erasure, mailbox, part, postpone, prepared, record, removal, state, state_size,
+    away, caller, collection, complete, erasure, line, mailbox, part, postpone, prepared, record, removal, state,
+    state_size,
 };
 use crate::txn::Txn;
 
@@ -155,6 +157,10 @@ fn from_mailbox(txn: &mut Txn<'_>, id: InvocationId, turn: Turn) -> Result<(), R
     if !awaits_turn || !state.as_ref().is_none_or(holds) {
         reject(txn, object, &turn);
         return Ok(());
+    }
+    if line::must_wait(txn, id, &row)? {
+        reject(txn, object, &turn);
+        return line::park(txn, id, row);
     }
     let failure = excess(&turn, txn.sizes())
         .or(state_excess(txn, object.as_ref().zip(state.as_ref()), &turn)?)

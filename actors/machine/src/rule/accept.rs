@@ -363,6 +363,7 @@ fn record_with(
         restarted_from: invoke.restarted_from.clone(),
         trace: trace::begin(txn, invoke),
         input_checksum: input_checksum(txn, invoke),
+        is_withdrawable: invoke.is_timer && txn.has_level(level::TIMER_STARTS),
         ..InvocationRow::accepted(invoke, now)
     }
 }

@@ -51,10 +51,10 @@ pub(crate) fn complete(
     record: Record,
 ) -> Result<(), ReadError> {
     end(txn, id, row, outcome, cause, record)?;
-    match (row.target.as_ref().and_then(Target::exclusive_object), mailbox::place(row)) {
-        (Some(object), Some(place)) => mailbox::leave(txn, &object, place, cause == EndCause::Turn),
-        _ => Ok(()),
+    if let (Some(object), Some(place)) = (row.target.as_ref().and_then(Target::exclusive_object), mailbox::place(row)) {
+        mailbox::leave(txn, &object, place, cause == EndCause::Turn)?;
     }
+    super::line::leave(txn, id, row)
 }
 
 /// Like [`complete`], but keeps the mailbox slot.

@@ -4,7 +4,11 @@
 //! |---|---|
 //! | scheduled or queued | withdraws it |
 //! | received its key in this command | withdraws it, because the previous holder may be the one that cancels it |
+//! | due, but waits for a hold or a slot | withdraws it |
 //! | started earlier | leaves it running, so that it can set its own name again |
+//!
+//! A flow's first step runs before its journal shows anything, and only the leader knows its holds and slots. The leader
+//! therefore confirms the start in the log before it runs the flow.
 
 use abide_model::command::Target;
 use abide_model::effect::Effect;
@@ -15,7 +19,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
-use super::{control, signal};
+use super::{accept, control, signal};
 use crate::txn::Txn;
 
 fn alias(target: &Target, name: Option<&str>) -> Option<InvocationId> {
@@ -38,10 +42,20 @@ pub(super) fn cancel(txn: &mut Txn<'_>, alias: InvocationId) -> Result<(), ReadE
     let Some(id) = latest(txn, alias)? else { return Ok(()) };
     let Some(row) = txn.get::<Invocations>(&id)? else { return Ok(()) };
     let starts_now = row.attempt == 1 && txn.effects().contains(&Effect::Start { invocation: id });
-    if control::has_started(&row) && !starts_now {
+    let is_started_turn = !accept::can_listen(&row) && (row.has_failures || row.is_prepared());
+    let still_waits = row.is_withdrawable && !is_started_turn;
+    if control::has_started(&row) && !starts_now && !still_waits {
         return Ok(());
     }
     complete::complete(txn, id, &row, signal::cancelled(), EndCause::Order, Record::Withdrawn)
+}
+
+/// Lets the due attempt of a flow run. A repeated confirmation does nothing.
+pub(crate) fn confirm_start(txn: &mut Txn<'_>, id: InvocationId, mut row: InvocationRow) {
+    if std::mem::take(&mut row.is_withdrawable) {
+        txn.put::<Invocations>(&id, &row);
+        txn.emit(Effect::Start { invocation: id });
+    }
 }
 
 /// Frees the name of a timer that ends, unless a later invocation has taken it.

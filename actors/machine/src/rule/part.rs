@@ -5,7 +5,7 @@
 //! [`postpone`] then decides whether the transaction tries again.
 
 use abide_model::command::{Form, Invoke, OutboxBody, Outcome, OutcomeKind, Sink, Target};
-use abide_model::effect::Work;
+use abide_model::effect::{Effect, Work};
 use abide_model::error::{INVALID_REQUEST, KEY_BUSY, TOO_LARGE, UNSUPPORTED};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
@@ -159,6 +159,14 @@ fn lasting_holder(txn: &Txn<'_>, row: &InvocationRow) -> Result<Option<Invocatio
 pub(crate) fn end_wait(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
     let holder = holder(txn, row)?;
     if holder == Some(id) {
+        if let Some(object) = row.target.as_ref().and_then(Target::object)
+            && !row.is_prepared()
+            && txn.has_level(level::HELD_PARTS)
+        {
+            // A leader that began during the wait does not know the part, so it could not report a hold.
+            let work = start::work(txn, id, row)?;
+            txn.emit(Effect::StillQueued { object, work });
+        }
         return Ok(());
     }
     let holder = holder.filter(|_| row.mailbox_seq.is_some());

@@ -4,10 +4,11 @@
 //! |---|---|---|
 //! | a busy key, missing code, a rival's reservation | tries again | fails |
 //! | a held key | tries again | tries again for [`PART_WAIT_MS`], and then fails |
-//! | the build of a unique index, the release of a value | tries again | tries again |
+//! | held code, the build of a unique index, the release of a value | tries again | tries again |
 //!
 //! A later part ends, and passes the obstacle to its predecessor. The first part backs off outside of its mailbox, so
 //! a postponed transaction holds no key. Any other turn keeps its key, so the requests of its object keep their order.
+//! Sent transactions keep theirs in a [`line`](mod@line).
 
 use std::ops::RangeInclusive;
 
@@ -19,14 +20,14 @@ use abide_model::limits::PART_WAIT_MS;
 use abide_model::protocol::Failure;
 use abide_model::table::{Failures, InvocationRow, Invocations, MailboxPosition, Objects, Status, TimerKey};
 use abide_model::trace::SpanOutcome;
-use abide_model::transaction::{Obstacle, PartAddress};
+use abide_model::transaction::{DEADLOCK_NOTE, Obstacle, PartAddress};
 use abide_model::view::ReadError;
 
 use super::complete::{self, EndCause, Record};
-use super::{cycle, erasure, mailbox, part, prepared, refused, start, trace};
+use super::{cycle, erasure, line, mailbox, part, prepared, refused, start, trace};
 use crate::txn::Txn;
 
-/// The pauses of a sent transaction, in ms. They double with each try, and are long because thousands can wait.
+/// The pauses of a sent or held transaction, in ms. They double with each try, and are long because thousands can wait.
 const SENT_PAUSES_MS: RangeInclusive<u64> = 4_000..=30_000;
 /// The pauses while a caller or the rest of a mailbox waits, in ms.
 const AWAITED_PAUSES_MS: RangeInclusive<u64> = 50..=1_000;
@@ -80,7 +81,7 @@ pub(crate) fn or_complete(
 fn explain_deadlock(row: &InvocationRow, failure: &mut Failure) {
     let mut waiters = row.sinks.iter().filter_map(|sink| InvocationId::from_bytes(&sink.caller));
     if waiters.any(|waiter| failure.message.contains(&waiter.to_string())) {
-        failure.message.push_str("; the holder waits for this transaction, so cancel one of them");
+        failure.message.push_str(DEADLOCK_NOTE);
     }
 }
 
@@ -110,12 +111,13 @@ fn next_try(
     }
     let history = txn.get::<Failures>(&id)?;
     let tries = history.as_ref().map_or(0, |history| history.total);
-    let pauses = if is_sent(row) && part::of(row).is_some() { SENT_PAUSES_MS } else { AWAITED_PAUSES_MS };
+    let is_patient = is_sent(row) || obstacle == Obstacle::HeldCode;
+    let pauses = if is_patient && part::of(row).is_some() { SENT_PAUSES_MS } else { AWAITED_PAUSES_MS };
     let pause = pauses.start().saturating_mul(2_u64.saturating_pow(tries)).min(*pauses.end());
     // Rivals would otherwise meet again at every try.
     let jitter = u64::try_from(id.unique % u128::from(pause / 2)).unwrap_or_default();
     let due = now.plus(pause - jitter);
-    if is_sent(row) || matches!(obstacle, Obstacle::IndexBuild | Obstacle::Release) {
+    if is_patient || matches!(obstacle, Obstacle::IndexBuild | Obstacle::Release) {
         return Ok(Some(due));
     }
     let deadline = history.map_or(now, |history| Millis(history.since())).plus(PART_WAIT_MS);
@@ -185,12 +187,25 @@ fn back_off(
     start::remember_failure(txn, id, &mut row, Some(failure.clone()), Some(next))?;
     row.last_failure = Some(failure.clone());
     trace::end_attempt(txn, id, &mut row, SpanOutcome::Failure(failure.code));
+    line::on_postponed(txn, id, &row)?;
+    step_aside(txn, id, row, Status::BackingOff(due.0))
+}
+
+/// Makes a turn wait in `status`. A part also frees its key.
+pub(super) fn step_aside(
+    txn: &mut Txn<'_>,
+    id: InvocationId,
+    mut row: InvocationRow,
+    status: Status,
+) -> Result<(), ReadError> {
     let freed = part::of(&row).and(mailbox::place(&row));
     if freed.is_some() {
         row.mailbox_seq = None;
     }
-    start::rest(txn, id, &mut row, Status::BackingOff(due.0));
-    start::set_timer(txn, TimerKey::retry(due, id));
+    start::rest(txn, id, &mut row, status);
+    if let Some(Status::BackingOff(due)) = row.status {
+        start::set_timer(txn, TimerKey::retry(Millis(due), id));
+    }
     let object = row.target.as_ref().and_then(Target::exclusive_object);
     txn.emit(Effect::Abort { invocation: id, object: object.clone() });
     match object.zip(freed) {
@@ -199,7 +214,7 @@ fn back_off(
     }
 }
 
-/// Continues an invocation that is backing off or paused. A transaction queues for its first key again.
+/// Continues an invocation that is backing off, paused or parked. A transaction queues for its first key again.
 pub(crate) fn retry(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) -> Result<(), ReadError> {
     if part::of(row).is_none() || row.mailbox_seq.is_some() {
         start::start(txn, id, row);

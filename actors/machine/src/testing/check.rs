@@ -12,7 +12,7 @@ use abide_model::table::{
     ActiveErasures, Completions, Counts, CrowdedMailboxes, Direction, ErasedRequests, Expiries, Expiry, Failures,
     Group, HeldInvocations, Invocations, Journals, Lanes, LetterBounds, Letters, Listing, Listings, MailboxPosition,
     Mailboxes, NamedTimers, Objects, Outbox, Promises, Ready, Receipts, ResultKeys, Schedules, Sequences, States,
-    Status, TimerKind, Timers,
+    Status, TimerKind, Timers, TransactionLines,
 };
 
 use super::MemoryView;
@@ -125,7 +125,8 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         held.insert(row.incarnation);
     }
     for (id, row) in &invocations {
-        if held.contains(&row.incarnation) || row.absence != 0 {
+        let is_parked = rows.row::<TransactionLines>(id).is_some_and(|member| member.is_parked);
+        if is_parked || held.contains(&row.incarnation) || row.absence != 0 {
             assert!(matches!(row.status, Some(Status::Queued(_))) && !placed.contains(id), "{id} is held and active");
             continue;
         }

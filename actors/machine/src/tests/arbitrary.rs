@@ -145,6 +145,7 @@ fn body() -> impl Strategy<Value = Body> {
                 incarnation,
                 version,
                 owner: None,
+                confirms_start: false,
             })
         },
     );

@@ -35,6 +35,7 @@ fn append(incarnation: u64) -> Body {
         incarnation,
         version: String::new(),
         owner: None,
+        confirms_start: false,
     })
 }
 

@@ -170,6 +170,10 @@ pub struct InvocationRow {
     /// As [`Invoke::is_timer`].
     #[prost(bool, tag = "35")]
     pub is_timer: bool,
+    /// Whether a named timer has run no code of a flow, even if its attempt is due. Since
+    /// [`crate::level::TIMER_STARTS`].
+    #[prost(bool, tag = "36")]
+    pub is_withdrawable: bool,
     /// Since [`crate::level::STEP_RETRIES`].
     #[prost(message, optional, boxed, tag = "45")]
     pub retries: Option<Box<crate::retries::StepRetries>>,

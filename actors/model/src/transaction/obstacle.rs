@@ -3,6 +3,8 @@
 use crate::protocol::{Failure, Metadata};
 
 const OBSTACLE_METADATA: &str = "abide.obstacle";
+/// The end of the message of a busy key that only an operator or a timeout can free.
+pub const DEADLOCK_NOTE: &str = "; the holder waits for this transaction, so cancel one of them";
 
 /// A passing condition that keeps a turn or a transaction from its commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,11 +21,20 @@ pub enum Obstacle {
     IndexBuild,
     /// The release of a unique value was in flight, and has arrived now.
     Release,
+    /// A [hold](crate::hold) covers the code of a later part. Since [`crate::level::HELD_PARTS`].
+    HeldCode,
 }
 
 impl Obstacle {
-    const ALL: [Self; 6] =
-        [Self::BusyKey, Self::HeldKey, Self::MissingCode, Self::Reservation, Self::IndexBuild, Self::Release];
+    const ALL: [Self; 7] = [
+        Self::BusyKey,
+        Self::HeldKey,
+        Self::MissingCode,
+        Self::Reservation,
+        Self::IndexBuild,
+        Self::Release,
+        Self::HeldCode,
+    ];
 
     /// Outboxes store these names.
     fn name(self) -> &'static str {
@@ -34,6 +45,7 @@ impl Obstacle {
             Self::Reservation => "reserved",
             Self::IndexBuild => "index",
             Self::Release => "released",
+            Self::HeldCode => "hold",
         }
     }
 

@@ -8,6 +8,7 @@ mod held;
 mod limits;
 mod loans;
 mod memory;
+mod parts;
 mod shared;
 mod shares;
 
@@ -16,7 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::{AttemptRef, HostEvent};
-use abide_model::command::{Access, Command, Target};
+use abide_model::command::{Access, Append, Body, Command, Form, Target};
+use abide_model::effect::Work;
 use abide_model::hold::{CodeSite, HoldCause};
 use abide_model::id::{InvocationId, ObjectId, PartitionId};
 use abide_model::quota::FLOW_MEMORY;
@@ -39,6 +41,7 @@ use held::HeldAttempts;
 pub(crate) use limits::SlotLimit;
 use loans::Loans;
 pub(crate) use loans::{AttemptEvent, Lender, LentCollections, Loan, LoanEvent, attempt_of};
+use parts::QueuedParts;
 use shared::SharedFlows;
 
 /// Attempts whose journals one pass reads, so that a restart with many flows does not delay other requests.
@@ -46,6 +49,8 @@ const STARTS_PER_PASS_MAX: usize = 256;
 
 enum Admission {
     Granted,
+    /// The flow of a named timer has its slot, and becomes due again when this confirmation has committed.
+    Confirming(Box<Append>),
     Queued,
     Held {
         service: String,
@@ -66,6 +71,7 @@ pub(super) struct Attempts {
     driver: DriverIndex,
     budgets: SharedBudgets,
     held: HeldAttempts,
+    parts: QueuedParts,
     offers: Offers,
     /// The number of abandoned threads whose attempts this driver has recovered.
     recovered: u64,
@@ -91,6 +97,7 @@ impl Attempts {
             driver,
             budgets: Arc::clone(budgets),
             held: HeldAttempts::default(),
+            parts: QueuedParts::default(),
             offers: Offers::new(driver),
             recovered: 0,
             lacks_memory: false,
@@ -106,6 +113,11 @@ impl Attempts {
     pub(super) fn push_due(&mut self, invocation: InvocationId) {
         self.held.remove(invocation);
         self.due.push_back(invocation);
+    }
+
+    #[inline]
+    pub(super) fn watch_part(&mut self, work: &Work) {
+        self.parts.watch(work);
     }
 
     /// Makes the held attempts of `object` due. They start in this pass, before the next part can be prepared.
@@ -135,6 +147,7 @@ impl Attempts {
         while let Some(invocation) = self.poll_budgets(replicas) {
             self.start(invocation, replicas, host)?;
         }
+        self.parts.report_held(host.handle().containment().holds(), replicas)?;
         self.held.follow(host.handle().containment().holds());
         for _ in 0..STARTS_PER_PASS_MAX {
             let Some(invocation) = self.held.pop_released() else { break };
@@ -167,6 +180,17 @@ impl Attempts {
             }
             let has_slot =
                 self.budgets.lock().change_limits(&mut self.admitted, |limits| limits.start(invocation, site));
+            let is_due = matches!(row.status, Some(Status::Running(_)));
+            if has_slot && is_due && row.is_withdrawable && target.form() == Form::Flow {
+                return Admission::Confirming(Box::new(Append {
+                    id: invocation.to_bytes().to_vec().into(),
+                    term: replicas.leadership(partition).unwrap_or_default(),
+                    attempt: row.attempt,
+                    incarnation: row.incarnation,
+                    confirms_start: true,
+                    ..Append::default()
+                }));
+            }
             if has_slot { Admission::Granted } else { Admission::Queued }
         };
         let admission = match replicas.leads(partition) {
@@ -175,6 +199,7 @@ impl Attempts {
         };
         match admission {
             Some(Admission::Granted) => self.start(invocation, replicas, host)?,
+            Some(Admission::Confirming(append)) => replicas.propose(partition, Command::new(Body::Append(*append)))?,
             Some(Admission::Queued) => self.publish_crowding(host),
             Some(Admission::Held { service }) => {
                 self.end(invocation);
@@ -291,6 +316,7 @@ impl Attempts {
     /// Releases an attempt's resources. Attempts that waited for its slot become due.
     pub(super) fn end(&mut self, invocation: InvocationId) {
         self.held.remove(invocation);
+        self.parts.remove(invocation);
         self.loans.end(invocation);
         self.shared_flows.end(invocation);
         let mut budgets = self.budgets.lock();
@@ -305,6 +331,7 @@ impl Attempts {
         self.due.retain(|invocation| !is_lost(*invocation));
         self.held_reads.retain(|_, held| !held.first().copied().is_some_and(is_lost));
         self.held.abandon(is_lost);
+        self.parts.abandon(is_lost);
         self.loans.abandon(is_lost);
         self.shared_flows.abandon(is_lost);
         let mut budgets = self.budgets.lock();

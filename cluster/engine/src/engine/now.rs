@@ -122,8 +122,13 @@ impl Overview {
             .collect();
 
         let causes = truncated(&mut now, tally.causes(), ROWS_MAX);
+        let (postponed, causes): (Vec<_>, Vec<_>) =
+            causes.into_iter().partition(|(cause, _)| cause.kind == TroubleKind::Held);
         let causes = join_all(causes.into_iter().map(|(cause, affected)| self.trouble(cause, affected))).await;
         (now.troubles, now.problems) = causes.into_iter().flatten().unzip();
+        let postponed =
+            join_all(postponed.into_iter().map(|(cause, affected)| self.postponed_row(cause, affected))).await;
+        now.problems.extend(postponed.into_iter().flatten());
         let queues = tally.queues(usize::MAX);
         let partitions = (0..self.router.partitions()).map(PartitionId);
         let responsive: Vec<_> = partitions.filter(|partition| !silent.contains(&partition.to_string())).collect();

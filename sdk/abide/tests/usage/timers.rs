@@ -3,6 +3,7 @@
 use abide::Registry;
 use abide::prelude::*;
 use abide::testing::World;
+use abide_model::hold::HoldScope;
 
 use crate::rolling::Trio;
 use crate::{SECOND, assert_fails};
@@ -188,5 +189,68 @@ fn cancellations_are_no_problem() {
         }
         trio.advance(2 * SECOND).await;
         assert_eq!(trio.engine(0).await.overview().now().await.problems, []);
+    });
+}
+
+#[object]
+struct Sprinkler {
+    runs: u32,
+}
+
+#[handlers]
+impl Sprinkler {
+    fn turn_on(&mut self, cx: &mut Turn) {
+        cx.object::<Self>(cx.key()).water().set_timer(NAME, SECOND);
+    }
+
+    fn turn_off(&mut self, cx: &mut Turn) {
+        cx.cancel_timer::<Self>(cx.key(), NAME);
+    }
+
+    #[handler(concurrency = 1)]
+    async fn water(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.run("pump", || async {
+            tokio::time::sleep(10 * SECOND).await;
+            Ok(())
+        })
+        .await?;
+        cx.object::<Self>(cx.key()).add_runs(1).send();
+        Ok(())
+    }
+
+    fn add_runs(&mut self, _cx: &mut Turn, runs: u32) -> u32 {
+        self.runs += runs;
+        self.runs
+    }
+}
+
+#[abide::test(bind(Sprinkler))]
+async fn cancellation_ends_a_timer_without_a_slot_and_spares_one_in_its_first_step(world: World) {
+    let keys = ["running", "waiting"];
+    for key in keys {
+        world.client().object::<Sprinkler>(key).turn_on().await.unwrap();
+        world.advance(2 * SECOND).await;
+    }
+    for key in keys {
+        world.client().object::<Sprinkler>(key).turn_off().await.unwrap();
+    }
+    world.advance(MINUTE).await;
+    assert_eq!(keys.map(|key| world.state::<Sprinkler>(key).runs), [1, 0]);
+}
+
+#[test]
+fn paused_timer_that_is_replaced_runs_once() {
+    Trio::run(Registry::builder().bind::<Sprinkler>().build(), async |trio| {
+        let sprinkler = trio.client(0).await.object::<Sprinkler>(KEY);
+        let engine = trio.engine(0).await;
+        let scope = HoldScope::parse("Sprinkler/water").unwrap();
+        engine.holds().pause(scope.clone(), String::new()).await.unwrap();
+        for _ in 0..2 {
+            sprinkler.turn_on().await.unwrap();
+            trio.advance(2 * SECOND).await;
+        }
+        engine.holds().resume(scope).await.unwrap();
+        trio.advance(MINUTE / 2).await;
+        assert_eq!(sprinkler.add_runs(0).await, Ok(1));
     });
 }

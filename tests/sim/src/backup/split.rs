@@ -139,6 +139,7 @@ impl DividedPartition {
         self.each::<table::Ready>(|id, _| self.has::<table::Invocations>(id))?;
         self.each::<table::Failures>(|id, _| self.has::<table::Invocations>(id))?;
         self.each::<table::Prepared>(|id, _| self.has::<table::Invocations>(id))?;
+        self.each::<table::TransactionLines>(|id, _| owns(id.partition_key))?;
         self.each::<table::LaterParts>(|id, _| owns(id.partition_key))?;
         self.each::<table::Objects>(|object, _| owns_object(object))?;
         self.each::<table::CrowdedMailboxes>(|object, _| owns_object(object))?;

@@ -185,6 +185,7 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         permits: inv.claims.clone(),
         moves_collections: inv.has_written_entries,
         is_timer: false,
+        is_withdrawable: false,
         owner: None,
         standby: inv.standby.clone(),
         signal_life: 0,

@@ -21,6 +21,7 @@ impl PartitionModel {
     pub(super) fn complete(&mut self, id: InvocationId, outcome: &Outcome, by: EndCause, keep: bool) {
         if let Some(inv) = self.end_of(id, outcome, by, keep) {
             self.leave(id, &inv);
+            self.leave_line(id);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Turns and transactions that try again.
 
 use abide_model::command::{AttemptFailed, Form, Invoke, Next, OutboxBody, Outcome};
-use abide_model::error::{INDEX_NOT_READY, KEY_BUSY};
+use abide_model::error::{HANDLER_HELD, INDEX_NOT_READY, KEY_BUSY};
 use abide_model::id::InvocationId;
 use abide_model::protocol::Failure;
 use abide_model::table::LetterRow;
@@ -62,18 +62,18 @@ impl PartitionModel {
         }
     }
 
-    fn is_sent(&self, id: InvocationId) -> bool {
+    pub(super) fn is_sent(&self, id: InvocationId) -> bool {
         let terms = &self.invocations[&id].terms;
         terms.one_way || !terms.schedule.is_empty()
     }
 
     fn pause_after(&self, id: InvocationId, obstacle: Obstacle) -> Option<u64> {
         let inv = &self.invocations[&id];
-        let (first, longest) =
-            if self.is_sent(id) && inv.target.part.is_some() { (4_000_u64, 30_000) } else { (50, 1_000) };
+        let is_patient = self.is_sent(id) || obstacle == Obstacle::HeldCode;
+        let (first, longest) = if is_patient && inv.target.part.is_some() { (4_000_u64, 30_000) } else { (50, 1_000) };
         let pause = (first << inv.history.total.min(10)).min(longest);
         let pause = pause - (id.unique % u128::from(pause / 2)) as u64;
-        if self.is_sent(id) || matches!(obstacle, Obstacle::IndexBuild | Obstacle::Release) {
+        if is_patient || matches!(obstacle, Obstacle::IndexBuild | Obstacle::Release) {
             return Some(pause);
         }
         let waited = if inv.history.total == 0 { 0 } else { self.log_time - inv.history.since() };
@@ -89,6 +89,7 @@ impl PartitionModel {
 
     fn postpone(&mut self, id: InvocationId, mut failure: Failure, obstacle: Obstacle, pause: u64) {
         self.counts.count("postponed turns");
+        self.join_line(id);
         let may_grow = self.is_sent(id) && matches!(obstacle, Obstacle::BusyKey | Obstacle::HeldKey);
         let is_cycle = may_grow && obstacle == Obstacle::BusyKey && self.blocks_later_holder(id);
         let Some(inv) = self.invocations.get_mut(&id) else { return };
@@ -131,7 +132,7 @@ impl PartitionModel {
 
     /// Checks that no accepted send has failed for a passing cause. This holds for any policy of retries.
     pub(super) fn check_letter_causes(&self) -> Check {
-        let passing = [KEY_BUSY, INDEX_NOT_READY].map(|code| code.to_string());
+        let passing = [KEY_BUSY, HANDLER_HELD, INDEX_NOT_READY].map(|code| code.to_string());
         // A flow may pass on the failure of a transaction that it has called.
         let is_turn = |letter: &&LetterRow| letter.target.as_ref().is_some_and(|target| target.form() == Form::Turn);
         self.letters.values().filter(is_turn).filter_map(|letter| letter.failure.as_ref()).try_for_each(|failure| {

@@ -1,6 +1,7 @@
 //! Turns and failed attempts.
 
 use abide_model::command::{AttemptFailed, Form, Invoke, Next, OutboxBody, Outcome, Target, Turn};
+use abide_model::error::HANDLER_HELD;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::limits::FAILURES_KEPT;
 use abide_model::protocol::{Code, Input, PlainCommand, Value};
@@ -41,6 +42,10 @@ impl PartitionModel {
             if obj.queue.front() != Some(&id) || base != Some(obj.version) {
                 return Ok(());
             }
+        }
+        if self.must_wait_in_line(id) {
+            self.park(id);
+            return Ok(());
         }
         let input = inv.input();
         if self.prepare(id, &target, &turn) {
@@ -170,6 +175,14 @@ impl PartitionModel {
             None => false,
         };
         let same_incarnation = here || inv.incarnation == failed.incarnation;
+        if same_incarnation
+            && inv.status == ModelStatus::Queued
+            && inv.target.part.is_some()
+            && let Some(failure) = failed.failure.as_ref().filter(|failure| failure.has_code(HANDLER_HELD))
+        {
+            self.counts.count("held parts");
+            return self.postpone_or_fail(id, failure.clone(), Some(Obstacle::HeldCode));
+        }
         let current = match inv.status {
             ModelStatus::Running if here => true,
             ModelStatus::Running => same_incarnation && inv.attempt == failed.attempt && failed.term == self.term,
@@ -179,6 +192,9 @@ impl PartitionModel {
         if !current {
             self.counts.count("fenced records");
             return;
+        }
+        if self.must_wait_in_line(id) {
+            return self.park(id);
         }
         if inv.target.part.is_some() {
             self.counts.count("broken parts");

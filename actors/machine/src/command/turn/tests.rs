@@ -1,4 +1,5 @@
-use abide_model::command::{Body, FieldChange, Invoke, Next, Sink, Turn, Verb};
+use abide_model::codec::{LEVEL_14, LEVEL_15};
+use abide_model::command::{Append, Body, FieldChange, Invoke, Next, Sink, Turn, Verb};
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;
 use abide_model::limits;
@@ -334,4 +335,23 @@ fn named_timer_that_ends_frees_its_name() {
     assert_eq!((world.status(id(30)), names(&world)), ("unknown", 1));
     world.apply(Body::Turn(from_mailbox(31, version(0, 0), vec![])));
     assert_eq!(names(&world), 0);
+}
+
+#[test]
+fn due_timer_is_replaced_until_its_start_is_confirmed() {
+    for (level, confirmations, status) in [(LEVEL_14, 0, "running"), (LEVEL_15, 0, "unknown"), (LEVEL_15, 2, "running")]
+    {
+        let mut world = World::new();
+        world.machine.set_version(level);
+        let timer = |n| Invoke { is_timer: true, idempotency_key: Some("t".into()), ..invoke(n, flow_on("q")) };
+        world.apply(invoked(timer(1)));
+        for number in 0..confirmations {
+            let append = Append { id: bytes(id(1)), term: 1, attempt: 1, confirms_start: true, ..Append::default() };
+            let effects = world.apply(Body::Append(append));
+            assert_eq!(effects.contains(&Effect::Start { invocation: id(1) }), number == 0);
+        }
+        world.machine.set_version(LEVEL_15);
+        world.apply(invoked(timer(2)));
+        assert_eq!(world.status(id(1)), status);
+    }
 }

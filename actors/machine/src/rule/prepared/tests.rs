@@ -1,3 +1,5 @@
+mod lines;
+
 use abide_model::command::{
     Attach, Body, Deliver, Holder, Invoke, Next, OutboxAck, OutboxMessage, Priority, StateEdit,
 };

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use abide_model::erasure::{ErasureOrder, KeySelection};
 use abide_model::id::PartitionId;
-use abide_model::table::{Failures, ResultKeys, Table as _};
+use abide_model::table::{Failures, ResultKeys, Table as _, TransactionLines};
 use abide_model::view::{RawView, ReadError, RowKey, View as _};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
@@ -57,16 +57,16 @@ impl Erasures {
     }
 }
 
-/// Of the ids in [`ResultKeys`], only postponed transactions have a row in [`Failures`].
+/// Of the ids in [`ResultKeys`], only postponed transactions have a row in [`Failures`] or [`TransactionLines`].
 fn read_page(view: &dyn RawView, from: &[u8], to: &[u8]) -> Result<PostponedPage, ReadError> {
     let mut page = PostponedPage::default();
-    if !view.has_rows::<Failures>()? {
+    if !view.has_rows::<Failures>()? && !view.has_rows::<TransactionLines>()? {
         return Ok(page);
     }
     let listed = view.page::<ResultKeys>(from, to, PAGE_ROWS_MAX + 1)?;
     page.next = listed.get(PAGE_ROWS_MAX).map(|(key, _)| ResultKeys::encode_key(key));
     for ((_, id), _) in listed.into_iter().take(PAGE_ROWS_MAX) {
-        if view.get_raw(&Failures::encode_key(&id))?.is_some() {
+        if view.get_raw(&Failures::encode_key(&id))?.is_some() || view.get::<TransactionLines>(&id)?.is_some() {
             page.ids.push(Bytes::copy_from_slice(&id.to_bytes()));
         }
     }

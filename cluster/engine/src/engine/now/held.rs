@@ -53,6 +53,16 @@ impl Overview {
         }
     }
 
+    /// Describes postponed transactions, unless their wait has only just begun.
+    pub(super) async fn postponed_row(&self, cause: inspect::Cause, affected: inspect::Affected) -> Option<ProblemRow> {
+        if clock::now() < affected.since.0.plus(RUNS_MAX_MS) {
+            return None;
+        }
+        let (_, row) = self.trouble(cause, affected).await?;
+        // With `why`, the command and the UI would state that the transaction holds its key.
+        Some(ProblemRow { kind: ProblemKind::Held, severity: Severity::Note, why: None, ..row })
+    }
+
     /// Returns the holders, and the queues that were not read.
     async fn holders(&self, mut queues: Vec<Queue>) -> (Vec<HeldKey>, Vec<Queue>) {
         let mut unread = queues.split_off(queues.len().min(KEYS_MAX));

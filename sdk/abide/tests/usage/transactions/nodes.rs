@@ -1,9 +1,10 @@
 //! Transactions and unique fields on three simulated nodes.
 
 use abide::Registry;
+use abide_model::hold::HoldScope;
 
 use super::unique::{LaxMember, Member, claim};
-use super::{Mirror, Purse, assert_domain_errors, balances, first, last, occupy_last, transfer};
+use super::{MINUTE, Mirror, Purse, assert_domain_errors, balances, first, last, occupy_last, transfer};
 use crate::SECOND;
 use crate::rolling::Trio;
 
@@ -79,5 +80,28 @@ fn leader_with_old_code_applies_no_part_and_its_duplicate_is_reported() {
         assert!(claim(&client, "c", "y").await);
         let problems = format!("{:?}", trio.engine(0).await.overview().now().await.problems);
         assert!(problems.contains("Duplicates"), "{problems}");
+    });
+}
+
+#[test]
+fn paused_later_part_frees_the_first_key_and_is_no_failure() {
+    Trio::run(registry(), async |trio| {
+        let client = trio.client(0).await;
+        let engine = trio.engine(0).await;
+        let scope = HoldScope { service: "Purse".into(), key: last(), ..HoldScope::default() };
+        for amount in [1, 2] {
+            transfer(&client, amount).send_after(2 * SECOND).await.unwrap();
+        }
+        engine.holds().pause(scope.clone(), String::new()).await.unwrap();
+        trio.advance(15 * SECOND).await;
+        assert_eq!(client.object::<Purse>(first()).add(0).await, Ok(0));
+
+        let now = engine.overview().now().await;
+        assert_eq!(now.troubles, []);
+        assert!(now.problems.iter().any(|problem| problem.cause.starts_with("waits for its next try")), "{now:?}");
+
+        engine.holds().resume(scope).await.unwrap();
+        trio.advance(MINUTE / 2).await;
+        assert_eq!(balances(&client).await, (-3, 3));
     });
 }

@@ -75,6 +75,28 @@ async fn sends_behind_a_long_flow_free_their_first_key_and_commit_afterwards(wor
 }
 
 #[abide::test(world = bank())]
+async fn postponed_sends_keep_their_order_while_other_keys_pass(world: World) {
+    let client = world.client();
+    client.object::<Purse>(first()).add(1_000).await.unwrap();
+    client.object::<Purse>(last()).hold(MINUTE).send().await.unwrap();
+    for amount in 1..=20 {
+        transfer(&client, amount).send().await.unwrap();
+    }
+    let other = keys().remove(1);
+    let parts = (client.object::<Purse>(first()).add(-1), client.object::<Purse>(&other).add(1));
+    client.transaction(parts).send().await.unwrap();
+    world.advance(SECOND).await;
+    assert_eq!(world.state::<Purse>(&other).balance, 1);
+    world.crash().await;
+    for amount in 21..=30 {
+        world.advance(10 * SECOND).await;
+        transfer(&client, amount).send().await.unwrap();
+    }
+    world.advance(MINUTE).await;
+    assert_eq!(Vec::from_iter(world.state::<Purse>(&last()).history.iter()), Vec::from_iter(1..=30));
+}
+
+#[abide::test(world = bank())]
 async fn calls_behind_an_old_flow_wait_side_by_side(world: World) {
     let client = world.client();
     let holder = client.object::<Purse>(last()).hold(MINUTE + 7 * SECOND).send().await.unwrap().id;

@@ -1,0 +1,65 @@
+use abide_model::codec::{LEVEL_14, LEVEL_15};
+use abide_model::table::TransactionLines;
+
+use super::*;
+
+/// Transaction 1 is postponed at `level`. Transactions 3 to 5 follow it, and run their first parts if they can.
+fn postponed_at(level: u8) -> PartitionPair {
+    let [a, b] = keys();
+    let mut pair = PartitionPair::obstructed();
+    pair.of(a).machine.set_version(level);
+    pair.deliver();
+    pair.of(b).apply(order(id_on(b, 2), Verb::Kill));
+    for unique in 3..=5 {
+        pair.of(a).apply(invoked(Invoke { id: bytes(id_on(a, unique)), ..sent_transaction(keys()) }));
+        pair.run(a, unique, "1", |_| {});
+    }
+    pair
+}
+
+/// Runs all transactions to their end, and returns the order of their commits.
+fn commits(pair: &mut PartitionPair) -> Vec<u128> {
+    let [a, b] = keys();
+    pair.pass(PART_WAIT_MS);
+    let mut committed = Vec::new();
+    while let Some((_, slot)) = pair.of(a).rows.all::<abide_model::table::Mailboxes>().first() {
+        let unique = InvocationId::from_bytes(&slot.invocation).unwrap().unique;
+        pair.run(a, unique, "1", |_| {});
+        pair.deliver();
+        pair.run(b, 1, "2", |_| {});
+        pair.deliver();
+        pair.result(a, unique).unwrap();
+        committed.push(unique);
+    }
+    assert_eq!(pair.count::<Invocations>() + pair.count::<TransactionLines>(), 0);
+    committed
+}
+
+#[test]
+fn postponed_send_is_overtaken_only_before_level_15() {
+    for (level, expected) in [(LEVEL_14, [3, 4, 5, 1]), (LEVEL_15, [1, 3, 4, 5])] {
+        let mut pair = postponed_at(level);
+        pair.0[0].machine.set_version(LEVEL_15);
+        assert_eq!(commits(&mut pair), expected);
+    }
+}
+
+#[test]
+fn line_continues_after_the_cancellation_of_any_member() {
+    for (cancelled, expected) in [(1, [3, 4, 5]), (4, [1, 3, 5]), (5, [1, 3, 4])] {
+        let mut pair = postponed_at(LEVEL_15);
+        pair.0[0].apply(order(id_on(keys()[0], cancelled), Verb::Cancel));
+        assert_eq!(commits(&mut pair), expected);
+    }
+}
+
+#[test]
+fn erasure_of_either_key_removes_the_whole_line() {
+    for key in keys() {
+        let mut pair = postponed_at(LEVEL_15);
+        pair.erase(key);
+        pair.deliver();
+        (0..10).for_each(|_| pair.pass(100));
+        assert_eq!(pair.count::<Invocations>() + pair.count::<TransactionLines>() + pair.count::<ActiveErasures>(), 0);
+    }
+}
