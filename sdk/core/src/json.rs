@@ -15,10 +15,10 @@ mod scan;
 mod structure;
 
 pub(crate) use compare::{Sets, equivalent, is_same};
-pub(crate) use composition::{Composition, digest};
+pub(crate) use composition::Composition;
 pub(crate) use difference::{Difference, Recode, ValueType, ValueTypes, is_blank, recode};
 pub(crate) use ignored::ignored_members;
 pub(crate) use matcher::encodes_as;
-pub(crate) use read_back::{Encoding, decoding_loss, is_normalised, may_serialize_again, read_back};
+pub(crate) use read_back::{Encoding, loads_changed, may_serialize_again};
 pub(crate) use scan::{NonFiniteCounts, Scan};
 pub(crate) use structure::Structure;

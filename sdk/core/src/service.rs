@@ -20,6 +20,7 @@ use crate::remote_turn::TurnResponse;
 pub use crate::retry::{Exhausted, RetryPolicy};
 pub use crate::state::StateError;
 use crate::state::layout::StateLayout;
+use crate::state::read_back::{ReadBack, Settlement};
 use crate::{Flow, Read, Turn};
 
 /// The encoded return value of a handler, or the failure that its caller receives.
@@ -183,6 +184,12 @@ pub trait Executable: Send + Sync + 'static {
     /// [`StateError`] when the stored fields do not fit the type.
     fn instantiate(&self, fields: &Fields) -> Result<Box<dyn Instance>, StateError>;
 
+    /// Calls the function of `bind_prepared`, if there is one. Returns `false` if only a new instance can be prepared.
+    #[doc(hidden)]
+    fn prepare(&self, _entity: &mut dyn std::any::Any) -> bool {
+        false
+    }
+
     /// Describes the stored fields, as far as their types have a JSON Schema.
     #[doc(hidden)]
     fn state_schema(&self) -> Payload {
@@ -304,6 +311,12 @@ pub trait Instance: 'static {
     /// # Errors
     /// [`StateError`] when a field does not serialize to JSON.
     fn fields(&self) -> Result<Fields, StateError>;
+
+    /// Checks that the fields of a turn load, and gives the struct the values that they load as.
+    #[doc(hidden)]
+    fn settle(&self, _service: &dyn Executable, _check: ReadBack<'_>) -> Settlement {
+        Settlement::Kept
+    }
 
     /// Returns the stored names of its fields.
     #[doc(hidden)]

@@ -11,13 +11,11 @@ use serde::de::DeserializeOwned;
 use crate::attempt::scope;
 use crate::json::losses::recode_losses;
 use crate::json::proof::TypeProof;
-use crate::json::{
-    Recode, Scan, Sets, ValueType, decoding_loss, ignored_members, is_normalised, may_serialize_again, read_back,
-    recode,
-};
+use crate::json::{Recode, Scan, Sets, ValueType, ignored_members, loads_changed, may_serialize_again, recode};
 use crate::outline::{record_losses, undecoded};
-use crate::panics;
+use crate::redact::without_value;
 use crate::warned::WarnedSubjects;
+use crate::{changed_values, panics};
 
 /// Most levels of lists and objects that `serde_json` decodes.
 const DEPTH_MAX: usize = 127;
@@ -26,8 +24,10 @@ const DEPTH_MAX: usize = 127;
 #[derive(Default)]
 pub(crate) struct Encoded {
     pub(crate) bytes: Bytes,
-    /// The reason why decoding `bytes` would not return the value.
+    /// The reason why `bytes` would not load.
     pub(crate) loss: Option<String>,
+    /// Whether `bytes` load as another value.
+    pub(crate) is_changed: bool,
     /// Whether the value contains NaN or an infinity.
     pub(crate) has_lost_number: bool,
     /// The hash sets in the value; collected during replay only.
@@ -41,40 +41,46 @@ impl Encoded {
         let needs_scan = scope::is_replaying() || json.contains("null");
         let scan = if needs_scan { scan(value, &json, None).unwrap_or_default() } else { Scan::default() };
         let loss = scan.lost_number().or_else(|| excess_depth(&json));
-        Ok(Self { bytes: json.into(), loss, has_lost_number: scan.non_finite.count > 0, sets: scan.sets })
+        let has_lost_number = scan.non_finite.count > 0;
+        Ok(Self { bytes: json.into(), loss, is_changed: false, has_lost_number, sets: scan.sets })
     }
 
-    /// Like [`Encoded::new`], and checks that the bytes load as `value`.
+    /// Like [`Encoded::new`], and checks that the bytes load.
     pub(crate) fn verified<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, String> {
-        Self::checked(value, read_back)
-    }
-
-    /// Like [`Encoded::verified`], but the type's own code may trim texts or change their case, as it does for HTTP callers.
-    pub(crate) fn argument<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, String> {
-        Self::checked(value, |value, json| read_back(value, json).filter(|_| !is_normalised(value, json)))
-    }
-
-    fn checked<T: Serialize + DeserializeOwned>(
-        value: &T,
-        find_loss: fn(&T, &str) -> Option<String>,
-    ) -> Result<Self, String> {
         let json = to_json(value)?;
         // A `Serialize` that consumes its value may panic in a second pass, which leaves nothing to compare.
-        let decode_only = || serde_json::from_str::<T>(&json).err().as_ref().map(decoding_loss);
+        let decode_only = || serde_json::from_str::<T>(&json).map(|_| false);
         let Some(scan) = scan(value, &json, Some(recode::<T>)) else {
-            return Ok(Self { loss: decode_only(), bytes: json.into(), ..Self::default() });
+            return Ok(Self { loss: decode_only().err().map(decoding_loss), bytes: json.into(), ..Self::default() });
         };
         let mut loss = scan.lost_number();
+        let mut is_changed = false;
         if loss.is_none() && !TypeProof::of::<T>().covers(&scan.composition) {
-            loss = catch_unwind(AssertUnwindSafe(|| find_loss(value, &json))).unwrap_or_else(|_| decode_only());
+            match catch_unwind(AssertUnwindSafe(|| loads_changed(value, &json))).unwrap_or_else(|_| decode_only()) {
+                Ok(differs) => is_changed = differs,
+                Err(error) => loss = Some(decoding_loss(error)),
+            }
         }
-        Ok(Self { bytes: json.into(), loss, has_lost_number: scan.non_finite.count > 0, sets: scan.sets })
+        Ok(Self { bytes: json.into(), loss, is_changed, has_lost_number: scan.non_finite.count > 0, sets: scan.sets })
     }
 
-    /// Returns the bytes, unless they lose a part of the value.
+    /// Like [`Encoded::verified`], and warns if the value of a step loads as another one.
+    pub(crate) fn in_step<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, String> {
+        let encoded = Self::verified(value)?;
+        if encoded.is_changed {
+            changed_values::report_in_step::<T>();
+        }
+        Ok(encoded)
+    }
+
+    /// Returns the bytes, unless they would not load.
     pub(crate) fn lossless(self) -> Result<Bytes, String> {
         self.loss.map_or(Ok(self.bytes), Err)
     }
+}
+
+fn decoding_loss(error: serde_json::Error) -> String {
+    format!("the value cannot be read back: {}", without_value(&error.to_string()))
 }
 
 fn excess_depth(json: &str) -> Option<String> {
@@ -207,10 +213,10 @@ mod tests {
 
     #[test]
     fn value_that_consumes_an_iterator_encodes() {
-        for encode in [Encoded::new, Encoded::verified, Encoded::argument] {
+        for encode in [Encoded::new, Encoded::verified] {
             assert_eq!(encode(&Consumed(Some([1, 2]).into())).unwrap().lossless().unwrap(), "[1,2]");
         }
-        for encode in [Encoded::new, Encoded::verified, Encoded::argument] {
+        for encode in [Encoded::new, Encoded::verified] {
             assert_eq!(encode(&Drained(vec![1, 2].into())).unwrap().lossless().unwrap(), "[1,2]");
         }
     }
@@ -244,10 +250,9 @@ mod tests {
         }
 
         panics::ABORTS.set(true);
-        for (text, is_stored, is_sent) in [("ada", true, true), (" Null", false, true), ("adams", false, false)] {
+        for (text, is_changed) in [("ada", false), (" Null", true), ("adams", true)] {
             let name = || Name(text.to_owned(), Cell::new(false));
-            assert_eq!(Encoded::verified(&name()).unwrap().loss.is_none(), is_stored);
-            assert_eq!(Encoded::argument(&name()).unwrap().loss.is_none(), is_sent);
+            assert_eq!(Encoded::verified(&name()).unwrap().is_changed, is_changed);
             encode_result("get", &(name(), ())).unwrap();
         }
         assert_eq!(REPEATS.get(), 0);
@@ -257,7 +262,7 @@ mod tests {
     fn aborting_build_finds_what_null_stands_for() {
         panics::ABORTS.set(true);
         assert!(Encoded::verified(&Some(f64::NAN)).unwrap().has_lost_number);
-        assert!(Encoded::verified(&[Some(None::<u8>)]).unwrap().loss.is_some());
+        assert!(Encoded::verified(&[Some(None::<u8>)]).unwrap().is_changed);
     }
 
     #[test]
@@ -276,8 +281,16 @@ mod tests {
 
         for aborts in [true, false] {
             panics::ABORTS.set(aborts);
-            assert_eq!(Encoded::verified(&Salted(1)).unwrap().loss, None);
+            assert!(matches!(Encoded::verified(&Salted(1)), Ok(Encoded { loss: None, is_changed: false, .. })));
         }
+    }
+
+    #[test]
+    fn refusal_quotes_neither_values_nor_keys() {
+        let reason = decoding_loss(serde_json::from_str::<u8>(r#""secret""#).unwrap_err());
+        assert!(reason.contains("expected u8") && !reason.contains("secret"), "{reason}");
+        let reason = encode(&std::collections::BTreeMap::from([("secret", f64::NAN)])).unwrap_err();
+        assert!(reason.starts_with("`[…]` is NaN"), "{reason}");
     }
 
     #[test]

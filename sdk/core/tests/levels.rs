@@ -198,7 +198,7 @@ fn forget_errors(world: &mut World) {
     world.state.remove("errors");
 }
 
-fn signal(world: &mut World, name: &str) {
+pub(crate) fn signal(world: &mut World, name: &str) {
     let value = NotificationResult::Value(Value { content: json(()) });
     world.notify(Code::SIGNAL, NotificationId::SignalName(name.to_owned()), value);
 }

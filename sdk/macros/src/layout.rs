@@ -27,6 +27,9 @@ pub(crate) fn constant(item: &ItemStruct, removed: &[LitStr], migrate: Option<&T
         }
         fields.push(quote!(#support::FieldNames { name: #name, aliases: &[#(#aliases),*] }));
     }
+    // With `remote`, handwritten code receives the whole struct.
+    let is_remote = serde_options(&item.attrs).iter().any(|option| option_name(option) == "remote");
+    let has_separate_fields = is_complete && !is_remote && migrate.is_none();
     let migrate = match migrate {
         Some(migrate) => quote!({
             let migrate: fn(&mut #support::Fields) = #migrate;
@@ -38,6 +41,7 @@ pub(crate) fn constant(item: &ItemStruct, removed: &[LitStr], migrate: Option<&T
         const __LAYOUT: #support::StateLayout = #support::StateLayout {
             fields: &[#(#fields),*],
             is_complete: #is_complete,
+            has_separate_fields: #has_separate_fields,
             removed: &[#(#removed),*],
             migrate: #migrate,
             reload: ::core::option::Option::Some(|fields| {

@@ -9,8 +9,8 @@ use crate::layout::{option_name, serde_options, stored_name};
 /// The options after which a field's own `Serialize` and `Deserialize` do not decide on its value.
 const OVERRIDES: [&str; 5] = ["with", "serialize_with", "deserialize_with", "skip_serializing", "skip_deserializing"];
 
-/// The options of a field that does not load from stored state.
-const SKIPS: [&str; 3] = ["skip", "skip_serializing", "skip_deserializing"];
+/// The options of a field that is not stored.
+const SKIPS: [&str; 2] = ["skip", "skip_serializing"];
 
 /// Returns the body of `save`. `encode` is the expression that encodes the struct.
 pub(crate) fn body(item: &ItemStruct, encode: &TokenStream) -> TokenStream {
@@ -22,7 +22,7 @@ pub(crate) fn body(item: &ItemStruct, encode: &TokenStream) -> TokenStream {
         let is_overridden = options.iter().any(|option| OVERRIDES.contains(&option_name(option).as_str()));
         let Some(name) = stored_name(item, field).filter(|_| !is_overridden && !is_packed(item)) else { continue };
         let ident = &field.ident;
-        described.push(quote!((&#support::NamedField(#name, &self.#ident)).describe_field();));
+        described.push(quote!((&#support::TypedField(&self.#ident)).describe_field();));
         if let Some(is_omitted) = options.iter().find_map(skip_condition) {
             omitted.push(quote! {
                 #support::store_omitted::<Self, _>(&mut __fields, #name, &self.#ident, |__value| #is_omitted(__value));
@@ -53,28 +53,44 @@ pub(crate) fn body(item: &ItemStruct, encode: &TokenStream) -> TokenStream {
     }
 }
 
-/// Returns the method `Entity::__compare`.
+/// Returns the items of `Entity` that compare the stored fields with their copies, and exchange them.
 pub(crate) fn comparison(item: &ItemStruct) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
-    let comparisons = item.fields.iter().filter_map(|field| {
+    let mut can_swap = true;
+    let mut comparisons = Vec::new();
+    let mut swaps = Vec::new();
+    for field in &item.fields {
         let is_skipped = serde_options(&field.attrs).iter().any(|option| SKIPS.contains(&option_name(option).as_str()));
-        let may_be_skipped = field.attrs.iter().any(may_skip);
-        let ident = field.ident.as_ref().filter(|_| !is_skipped && !may_be_skipped && !is_packed(item))?;
+        let Some(ident) = field.ident.as_ref().filter(|_| !is_skipped) else { continue };
+        if is_packed(item) || field.attrs.iter().any(may_skip) {
+            can_swap = false;
+            continue;
+        }
         let name = stored_name(item, field).unwrap_or_else(|| ident.to_string());
-        let conditions = field.attrs.iter().filter(|attribute| attribute.path().is_ident("cfg"));
-        Some(quote! {
+        let conditions: Vec<_> = field.attrs.iter().filter(|attribute| attribute.path().is_ident("cfg")).collect();
+        comparisons.push(quote! {
             #(#conditions)*
-            {
-                let __pair = &#support::FieldPair([&self.#ident, &__read.#ident]);
-                __unequal.compare(#name, __pair.are_equal(), __pair.as_debug());
+            __visit(#name, &|| (&#support::FieldPair([&self.#ident, &__copy.#ident])).are_equal());
+        });
+        swaps.push(quote! {
+            #(#conditions)*
+            if __names.contains(&#name) {
+                ::core::mem::swap(&mut self.#ident, &mut __copy.#ident);
             }
-        })
-    });
+        });
+    }
     quote! {
+        const __CAN_SWAP: ::core::primitive::bool = #can_swap;
+
         #[allow(deprecated, unused_imports)]
-        fn __compare(&self, __read: &Self, __unequal: &mut #support::UnequalFields) {
-            use #support::{EquatablePair as _, OpaquePair as _, PrintablePair as _};
+        fn __compare(&self, __copy: &Self, __visit: #support::FieldVisitor<'_>) {
+            use #support::{EquatablePair as _, OpaquePair as _};
             #(#comparisons)*
+        }
+
+        #[allow(deprecated)]
+        fn __swap(&mut self, __copy: &mut Self, __names: &[&::core::primitive::str]) {
+            #(#swaps)*
         }
     }
 }

@@ -257,7 +257,8 @@ async fn flow_with_a_lossy_value_from_before_the_deploy_finishes(world: World) {
     world.deploy(prepared::build()).await;
     rebate.issue("Gift".into()).idempotency_key("once").await.unwrap();
     assert_eq!(fields(&world).await["visits"], 1);
-    assert_fails(rebate.issue("Gift".into()).await, "field `code`");
+    rebate.issue("Gift".into()).await.unwrap();
+    assert_eq!(fields(&world).await["code"], "gift");
 }
 
 #[test]

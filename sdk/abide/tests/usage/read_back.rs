@@ -1,4 +1,4 @@
-//! Acknowledged state loads as it was written. `serde_attributes` has the property test.
+//! A restart does not change acknowledged state. `serde_attributes` has the property test.
 
 mod conversions;
 mod deploys;

@@ -1,4 +1,4 @@
-//! With any serde attribute, an acknowledged value loads as the same value, or the write is refused.
+//! With any serde attribute, handlers get the value that the JSON loads as. Only a value that cannot load is refused.
 //!
 //! Seeded random handlers write samples, once without reloads and once with them. A model compares the values by
 //! `Debug`, because serde cannot show its own losses.

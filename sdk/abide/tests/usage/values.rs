@@ -9,19 +9,17 @@ use crate::{SECOND, assert_fails};
 struct Reading {
     average: f64,
     peak: Option<f32>,
-    limit: Option<Option<u32>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     tags: Vec<u8>,
 }
 
-const FIELDS: [&str; 4] = ["average", "peak", "limit", "tags"];
+const FIELDS: [&str; 3] = ["average", "peak", "tags"];
 
 /// Returns a reading in which the field `broken` does not survive JSON.
 fn reading(broken: &str) -> Reading {
     Reading {
         average: if broken == "average" { f64::NAN } else { 0.01 + 0.2 },
         peak: (broken == "peak").then_some(f32::INFINITY),
-        limit: (broken == "limit").then_some(None),
         tags: if broken == "tags" { vec![] } else { vec![1] },
     }
 }

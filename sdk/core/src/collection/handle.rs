@@ -69,6 +69,8 @@ pub(crate) struct CollectionState {
     replaced: Option<CollectionId>,
     /// The first change that cannot be stored. The next save fails with it.
     fault: Option<Failure>,
+    /// Whether an entry loads as another value. The next save warns, because it knows the field.
+    pub(crate) has_changed_value: bool,
     /// Decodes and encodes an entry. A save that is no write sets it, if the entries have `Serialize`.
     pub(crate) recode: Option<Recode>,
     /// The field in which the last save found it.
@@ -193,7 +195,11 @@ impl CollectionHandle {
 
     /// Encodes a value. An error fails the next save, because the methods of collections are infallible.
     pub(super) fn encode<T: Serialize + DeserializeOwned>(&self, value: &T) -> Option<Bytes> {
-        self.check(Encoded::verified(value).and_then(admit))
+        let encoded = Encoded::verified(value);
+        if encoded.as_ref().is_ok_and(|entry| entry.is_changed) {
+            self.lock().has_changed_value = true;
+        }
+        self.check(encoded.and_then(admit))
     }
 
     pub(super) fn check(&self, encoded: Result<Bytes, impl std::fmt::Display>) -> Option<Bytes> {
@@ -204,7 +210,8 @@ impl CollectionHandle {
 
 /// A flow journals a refusal, because earlier releases accepted such entries. They refused numbers without a step.
 fn admit(entry: Encoded) -> Result<Bytes, String> {
-    match entry.loss.as_ref().filter(|_| !entry.has_lost_number).and_then(|_| scope::journaling()) {
+    let needs_journal = entry.is_changed || entry.loss.is_some() && !entry.has_lost_number;
+    match needs_journal.then(scope::journaling).flatten() {
         Some(replay) => replay.borrow_mut().admit_stored(entry),
         None => entry.lossless(),
     }

@@ -17,32 +17,22 @@ pub(super) struct VariantId {
 #[derive(Default)]
 pub(crate) struct Composition {
     /// A sum over the types of all parts, so it ignores their order.
-    pub(crate) digest: u64,
+    pub(super) digest: u64,
     /// Whether JSON may not show all of the value, even if its type is plain.
     pub(crate) is_irregular: bool,
     pub(super) variants: Vec<VariantId>,
-    /// The members that `skip_serializing_if` left out. They are collected together with the sets.
-    pub(crate) skipped: Vec<&'static str>,
 }
 
 impl Composition {
+    /// Adds the parts of `other` that a proof needs.
     #[inline]
     pub(crate) fn extend(&mut self, other: &Self) {
-        self.add(other.digest);
         self.is_irregular |= other.is_irregular;
-        if !other.variants.is_empty() || !other.skipped.is_empty() {
-            self.extend_lists(other);
-        }
-    }
-
-    #[inline(never)]
-    fn extend_lists(&mut self, other: &Self) {
         other.variants.iter().for_each(|variant| self.list(*variant));
-        self.skipped.extend(&other.skipped);
     }
 
     /// Adds the variant of `value`, which serde does not report for an untagged enum.
-    pub(crate) fn add_discriminant<T>(&mut self, value: &T) {
+    pub(super) fn add_discriminant<T>(&mut self, value: &T) {
         // A borrowed `Cow` equals the owned one that is read back.
         if !type_name::<T>().starts_with("alloc::") {
             self.add(BuildHasherDefault::<DefaultHasher>::default().hash_one(discriminant(value)));
@@ -69,7 +59,7 @@ impl Composition {
 
 /// Returns the FNV-1a hash of a name. The compiler folds it into a constant.
 #[inline]
-pub(crate) const fn digest(name: &str) -> u64 {
+pub(super) const fn digest(name: &str) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     let mut rest = name.as_bytes();
     while let [byte, later @ ..] = rest {

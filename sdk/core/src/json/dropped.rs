@@ -3,6 +3,7 @@
 //! A member that the type ignores belongs to another build. One that it reads is an alias, or has `skip_serializing` or
 //! `skip_serializing_if`.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::compare::hash;
@@ -162,7 +163,8 @@ impl RecodedValue<'_> {
 /// Returns `merged` without the kept members that stop it from loading as `changed`, such as an alias that only
 /// handwritten code reads. Returns `None` if the cause lies elsewhere: a merge can pair the wrong elements of a set.
 pub(crate) fn without_conflicts(merged: String, changed: &str, recode: Recoder<'_>) -> Option<String> {
-    let is_faithful = |json: &String| recode(json).is_some_and(|read| is_same(read, changed));
+    let copy = LazyCell::new(|| recode(changed).unwrap_or_default());
+    let is_faithful = |json: &String| recode(json).is_some_and(|read| is_same(&read, changed) || is_same(read, &*copy));
     if is_faithful(&merged) {
         return Some(merged);
     }

@@ -56,8 +56,8 @@ pub(crate) struct Scan {
     /// NaN and infinities, which `serde_json` writes as `null`.
     pub(crate) non_finite: Occurrences,
     pub(crate) non_finite_kinds: NonFiniteCounts,
-    /// `Some(None)` and other `Some` values that are written as `null`.
-    null_somes: Occurrences,
+    /// The number of `Some(None)` and other `Some` values that are written as `null`.
+    pub(crate) null_somes: usize,
     /// The hash sets, if requested.
     pub(crate) sets: Option<Sets>,
     /// The structs, if requested.
@@ -72,7 +72,7 @@ impl Scan {
         let mut serialize = |conversions| {
             scan.conversions = conversions;
             let has_failed = value.serialize(scan.enter::<T>()).is_err();
-            scan.composition.is_irregular |= has_failed || scan.conversions.is_found() || scan.null_somes.count > 0;
+            scan.composition.is_irregular |= has_failed || scan.conversions.is_found() || scan.null_somes > 0;
         };
         if with_sets {
             search_conversions(&mut serialize);
@@ -116,32 +116,21 @@ impl Scan {
         (found.count > 0).then(|| format!("{} is NaN or infinite, which JSON cannot store", found.subject()))
     }
 
-    /// Describes a `Some` that is missing in `decoded`, the scan of the value after a round trip.
-    pub(crate) fn lost_some(&self, decoded: &Self) -> Option<String> {
-        let found = &self.null_somes;
-        (found.count > decoded.null_somes.count)
-            .then(|| format!("{} is a `Some` that is stored as `null` and read back as `None`", found.subject()))
-    }
-
     /// Scans a nested value. Paths are built on the way back, so values without findings allocate nothing.
     #[inline]
     fn nested<T: Serialize + ?Sized>(&mut self, value: &T, segment: impl Fn() -> String) -> Result<()> {
         self.enter::<T>();
-        let before = [self.non_finite.count, self.null_somes.count];
+        let before = self.non_finite.count;
         value.serialize(&mut *self)?;
-        if before != [self.non_finite.count, self.null_somes.count] {
-            self.extend_paths(before, &segment);
+        if before != self.non_finite.count && before == 0 {
+            self.extend_path(&segment);
         }
         Ok(())
     }
 
     #[cold]
-    fn extend_paths(&mut self, counts_before: [usize; 2], segment: &dyn Fn() -> String) {
-        for (found, before) in [&mut self.non_finite, &mut self.null_somes].into_iter().zip(counts_before) {
-            if before == 0 && found.count > 0 {
-                found.path.insert_str(0, &segment());
-            }
-        }
+    fn extend_path(&mut self, segment: &dyn Fn() -> String) {
+        self.non_finite.path.insert_str(0, &segment());
     }
 }
 
@@ -237,7 +226,7 @@ impl<'a> Serializer for &'a mut Scan {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<bool> {
         let is_null = value.serialize(self.enter::<T>())?;
         self.composition.add(const { digest("Some") });
-        self.null_somes.count += usize::from(is_null);
+        self.null_somes += usize::from(is_null);
         Ok(is_null)
     }
 
@@ -308,11 +297,7 @@ impl Container<'_> {
     }
 
     fn skip(&mut self, name: &'static str) -> Result<()> {
-        let composition = &mut self.scan.composition;
-        composition.is_irregular = true;
-        if self.scan.sets.is_some() && !composition.skipped.contains(&name) {
-            composition.skipped.push(name);
-        }
+        self.scan.composition.is_irregular = true;
         if let Some(members) = &mut self.members {
             members.skipped.push(name);
         }

@@ -4,9 +4,9 @@ use abide_model::collection::CollectionId;
 use abide_model::protocol::Failure;
 
 use super::StateError;
-use super::capture::{SavedState, admit_turn, capture, capture_write, refused_write};
+use super::capture::{SavedState, StateReport, admit_turn, capture, capture_turn, refused_write};
 use super::non_finite::LOSS_REASON;
-use super::read_back::RefusedField;
+use super::read_back::{ReadBack, RefusedField, Settlement};
 use super::reuse::{JsonOffer, large_fields, warn_of_size};
 use super::rules::StateLevel;
 use super::upgrade::{LoadedStruct, WriterForm};
@@ -27,11 +27,12 @@ pub struct Baseline {
     reuse_tries: u8,
     /// `None` in the usual case that the stored fields are exactly those of the struct.
     writer: Option<Box<StateWriter>>,
+    /// The encodings of copies that differ from the written JSON, if only in the order of a hash map.
+    settled: Fields,
 }
 
 impl Baseline {
-    /// Compares `instance` with the fields from which it was loaded. Call it before each turn; only the first call
-    /// works.
+    /// Compares `instance` with the fields from which it was loaded. Call it before each turn.
     ///
     /// # Errors
     /// [`StateError`] when a field does not serialize.
@@ -46,6 +47,7 @@ impl Baseline {
         if std::mem::replace(&mut self.is_taken, true) {
             return Ok(());
         }
+        self.writer = None;
         let layout = instance.layout();
         let has_records = layout.has_aliases() || layout.migrate.is_some();
         if stored.is_empty() && !has_records {
@@ -77,16 +79,19 @@ impl Baseline {
         source: &mut Option<EntrySource>,
         create: impl FnMut() -> CollectionId,
     ) -> Result<Result<SavedState, Failure>, StateError> {
-        let earlier = self.writer.as_ref().map_or(stored, |writer| &writer.seen);
-        let _offer = if self.reuse_tries > 0 { JsonOffer::new(earlier) } else { None };
-        let (fields, mut report) = capture_write(false, || instance.fields())?;
+        let _offer = if self.reuse_tries > 0 { JsonOffer::new(self.written(stored)) } else { None };
+        let _settled = if self.settled.is_empty() { None } else { JsonOffer::new(&self.settled) };
+        let (mut fields, mut report) = capture_turn(instance)?;
+        if (!report.is_proved() || !self.settled.is_empty()) && report.refused.is_empty() {
+            self.settle(service, instance, stored, &mut fields, &mut report);
+        }
         if report.has_large_field {
+            let earlier = self.written(stored);
             let has_unchanged = large_fields(&fields).any(|(name, json)| earlier.get(name) == Some(json));
             self.reuse_tries = if has_unchanged { REUSE_TRIES } else { self.reuse_tries.saturating_sub(1) };
             warn_of_size(service, &fields, &report);
         }
-        self.needs_reload |= report.may_hide_data();
-        let saved = admit_turn(service, fields, &mut report, stored, source, create)?;
+        let saved = admit_turn(service, fields, &report, stored, source, create)?;
         if self.writer.is_none() {
             return Ok(saved);
         }
@@ -97,6 +102,42 @@ impl Baseline {
                 None => Ok(SavedState { fields, ..saved }),
             }
         }))
+    }
+
+    /// Returns the encoding of the struct at its load or its last write.
+    fn written<'a>(&'a self, stored: &'a Fields) -> &'a Fields {
+        self.writer.as_ref().map_or(stored, |writer| &writer.seen)
+    }
+
+    /// Replaces the changed fields with their copies. A copy that no handler has changed keeps its written JSON.
+    fn settle(
+        &mut self,
+        service: &dyn Executable,
+        instance: &dyn Instance,
+        stored: &Fields,
+        fields: &mut Fields,
+        report: &mut StateReport,
+    ) {
+        let written = self.written(stored);
+        let is_unchanged = &|name: &str| {
+            let before = self.settled.get(name).or_else(|| written.get(name));
+            stored.contains_key(name) && before == fields.get(name)
+        };
+        let settlement = instance.settle(service, ReadBack { fields, report, is_unchanged });
+        let needs_reload = matches!(settlement, Settlement::NeedsReload);
+        let mut current = match settlement {
+            Settlement::Replaced(current) => current,
+            Settlement::Kept if self.settled.is_empty() => return,
+            Settlement::Kept | Settlement::NeedsReload => fields.clone(),
+        };
+        for (name, json) in fields.iter_mut().filter(|(name, json)| self.settled.get(*name) == Some(json)) {
+            *json = written.get(name).unwrap_or(json).clone();
+        }
+        // Otherwise the next turn compares the struct with the stored fields, as it does after a load.
+        self.is_taken = current == *fields || instance.layout().has_separate_fields && current.keys().eq(fields.keys());
+        current.retain(|name, json| self.is_taken && fields[name] != *json);
+        self.settled = current;
+        self.needs_reload |= needs_reload;
     }
 
     /// Returns whether the struct may hold more than is stored, for example with `skip_serializing`. The next
@@ -128,6 +169,7 @@ impl Baseline {
     /// Returns an upper bound for its memory, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.writer.iter().flat_map(|writer| &writer.seen).map(|(name, value)| name.len() + value.len()).sum()
+        let seen = self.writer.iter().flat_map(|writer| &writer.seen);
+        seen.chain(&self.settled).map(|(name, value)| name.len() + value.len()).sum()
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the collections of an object, and the fields that would not be read back as they were written.
+//! Finds the collections of an object, and the fields that would not load.
 //!
 //! [`Entity::save`] returns only bytes, and users may implement it. The findings of the encoder therefore pass through
 //! a thread-local report.
@@ -13,17 +13,15 @@ use abide_model::protocol::Failure;
 use serde::Serialize;
 
 use super::StateError;
-use super::equality::UnequalFields;
-use super::loading::reload;
 use super::non_finite::NonFiniteFields;
-use super::read_back::{ComparingReload, RefusedField, read_back};
+use super::read_back::{ChangedField, ReadBack, RefusedField};
 use super::reuse::REUSED_BYTES_MIN;
-use crate::Entity;
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::collection::source::EntrySource;
 use crate::json::proof::TypeProof;
-use crate::json::{Composition, Scan, Sets, Structure, is_same};
+use crate::json::{Composition, Scan, Sets, Structure};
 use crate::service::{Executable, Fields, Instance};
+use crate::{Entity, changed_values};
 
 thread_local! {
     static REPORT: RefCell<Option<StateReport>> = const { RefCell::new(None) };
@@ -34,13 +32,15 @@ thread_local! {
 pub(crate) struct StateReport {
     /// Whether the fields are about to be stored, so that they must be read back.
     pub(super) is_write: bool,
+    /// Whether the caller reads them back itself.
+    is_turn: bool,
     /// Whether the next save could reuse the JSON of a field.
     pub(crate) has_large_field: bool,
     /// The proof of the struct in a write, if the macros generated its code.
     pub(super) proof: Option<Rc<TypeProof>>,
     /// The sum over all fields.
     pub(super) composition: Composition,
-    /// The fields with lost numbers. A report with sets has all fields.
+    /// The fields with a `null` that stands for a number or a `Some`.
     pub(super) scans: BTreeMap<String, Scan>,
     /// The fields that are stored although `skip_serializing_if` omits them.
     pub(crate) omitted: Vec<&'static str>,
@@ -51,6 +51,7 @@ pub(crate) struct StateReport {
     /// The structure of one field, if requested.
     pub(super) examined: Option<Box<ExaminedField>>,
     pub(super) refused: Vec<RefusedField>,
+    pub(super) changed: Vec<ChangedField>,
     /// The fields that would be refused if an earlier release had not stored them.
     tolerated: Vec<RefusedField>,
     /// The maps and logs, in the order of their fields.
@@ -82,10 +83,13 @@ impl StateReport {
         self.proof.as_ref().is_some_and(|proof| !proof.has_migration && proof.covers(&self.composition))
     }
 
-    /// Returns whether the struct may hold data that its `Serialize` does not show, so that no read-back can compare it.
-    #[inline]
-    pub(super) fn may_hide_data(&self) -> bool {
-        self.proof.as_ref().map_or(self.composition.is_irregular, |proof| !proof.covers(&self.composition))
+    /// Like [`StateReport::is_proved`], but ignores `migrate`.
+    pub(super) fn is_plain(&self) -> bool {
+        self.proof.as_ref().is_some_and(|proof| proof.covers(&self.composition))
+    }
+
+    pub(super) fn null_somes(&self, field: &str) -> usize {
+        self.scans.get(field).map_or(0, |scan| scan.null_somes)
     }
 
     /// Returns the number of NaNs and infinities in `field`.
@@ -102,18 +106,22 @@ impl StateReport {
         self.refused.push(RefusedField::new(field, reason));
     }
 
-    /// Accepts the fields whose values the function of `bind_prepared` restores. The read-back does not call it.
+    /// Warns of the fields and entries that load as other values.
     #[inline]
-    pub(crate) fn accept_prepared(&mut self, service: &dyn Executable, fields: &Fields) {
-        if self.refused.iter().any(|field| field.has_other_json)
-            && let Ok((read, _)) = reload(service, fields)
-        {
-            let is_restored = |name: &String| fields.get(name).zip(read.get(name)).is_some_and(|(a, b)| is_same(a, b));
-            self.refused.retain(|field| !(field.has_other_json && field.name.as_ref().is_some_and(is_restored)));
+    pub(crate) fn warn_of_changes(&self, service: &dyn Executable, fields: &Fields) {
+        // NaN differs from every copy.
+        for field in self.changed.iter().filter(|_| self.non_finite_fields().is_empty()) {
+            field.warn(service, fields, self);
+        }
+        for mut collection in self.collections.iter().map(CollectionHandle::lock) {
+            if std::mem::take(&mut collection.has_changed_value) {
+                let place = format!("an entry of `{}`", collection.field.as_deref().unwrap_or_default());
+                changed_values::report(&service.descriptor().name, &place);
+            }
         }
     }
 
-    /// Accepts the unchanged fields that were lossy in `earlier`, the report of a state that is stored already.
+    /// Accepts the unchanged fields that were refused in `earlier`, the report of a state that is stored already.
     pub(crate) fn tolerate_stored(&mut self, earlier: &Self, is_unchanged: impl Fn(&str) -> bool) {
         let is_stored = |field: &mut RefusedField| {
             let mut known = earlier.refused.iter().chain(&earlier.tolerated);
@@ -125,8 +133,7 @@ impl StateReport {
     /// Returns the error of a field that is missing in `fields` because it does not serialize.
     pub(crate) fn unencoded(&self, fields: &Fields) -> Option<&str> {
         let is_missing = |name: &String| !fields.contains_key(name);
-        let mut refused = self.refused.iter().filter(|field| !field.has_other_json);
-        refused.find(|field| field.name.as_ref().is_some_and(is_missing)).map(|field| field.reason.as_str())
+        self.refused.iter().find(|field| field.name.as_ref().is_some_and(is_missing)).map(|field| field.reason.as_str())
     }
 
     /// Returns the failure for state that must not be written. `allowed` returns how many NaNs a field has stored
@@ -141,7 +148,7 @@ impl StateReport {
     }
 }
 
-pub(super) fn refused_write(reason: &str) -> Failure {
+pub(crate) fn refused_write(reason: &str) -> Failure {
     Failure::coded(500, STATE_MISMATCH, format!("the state was not stored: {reason}"))
 }
 
@@ -165,12 +172,17 @@ pub(crate) fn capture(
     run(|| StateReport { sets: with_sets.then(Sets::default), ..StateReport::default() }, save)
 }
 
-/// Like [`capture`], and checks that the fields load as the saved struct.
+/// Like [`capture`], and checks that the fields load.
 pub(crate) fn capture_write(
     with_sets: bool,
     save: impl FnOnce() -> Result<Fields, StateError>,
 ) -> Result<(Fields, StateReport), StateError> {
     run(|| StateReport { is_write: true, sets: with_sets.then(Sets::default), ..StateReport::default() }, save)
+}
+
+/// Like [`capture_write`], but leaves the read-back to [`Instance::settle`].
+pub(super) fn capture_turn(instance: &dyn Instance) -> Result<(Fields, StateReport), StateError> {
+    run(|| StateReport { is_write: true, is_turn: true, ..StateReport::default() }, || instance.fields())
 }
 
 /// A report is large, so `new_report` builds it in its place.
@@ -238,11 +250,8 @@ fn add_scan(field: &str, scan: &mut Scan) -> Result<(), String> {
         if let Some(sets) = &mut report.sets {
             sets.extend(scan.sets.take());
         }
-        if scan.non_finite.count > 0 || report.sets.is_some() {
-            // A flattened map can repeat the name of a field.
-            if let Some(earlier) = report.scans.get(field) {
-                scan.composition.extend(&earlier.composition);
-            }
+        // A flattened map can repeat the name of a field.
+        if scan.non_finite.count > 0 || scan.null_somes > 0 && !report.scans.contains_key(field) {
             report.scans.insert(field.to_owned(), std::mem::take(scan));
         }
         Ok(())
@@ -252,32 +261,15 @@ fn add_scan(field: &str, scan: &mut Scan) -> Result<(), String> {
 /// Saves `entity`. A write also reads the fields back, unless the type proves that unnecessary.
 pub(crate) fn save<T: Entity>(entity: &T) -> Result<Fields, StateError> {
     let fields = entity.save()?;
-    if T::KIND.is_keyed() {
-        verify(T::NAME, &fields, &|| entity.save(), &|fields, unequal| {
-            let read = T::load(fields)?;
-            unequal.collect(&|unequal| entity.__compare(&read, unequal));
-            read.save()
-        });
-    }
-    Ok(fields)
-}
-
-/// Performs the checks of [`save`]. It is not generic, so that all object types share its code.
-fn verify(
-    service: &'static str,
-    fields: &Fields,
-    save: &dyn Fn() -> Result<Fields, StateError>,
-    reload: ComparingReload<'_>,
-) {
-    let is_due = |report: &mut StateReport| report.is_write && report.refused.is_empty() && !report.is_proved();
-    if with_report(is_due) == Some(true)
+    let is_due = |it: &mut StateReport| it.is_write && !it.is_turn && it.refused.is_empty() && !it.is_proved();
+    if T::KIND.is_keyed()
+        && with_report(is_due) == Some(true)
         && let Some(mut report) = REPORT.take()
     {
-        let mut unequal = UnequalFields::default();
-        report.refused = read_back(fields, &mut report, save, reload, &mut unequal).unwrap_or_default();
-        unequal.report(service, &mut report.refused);
+        ReadBack { fields: &fields, report: &mut report, is_unchanged: &|_| false }.decode(entity);
         REPORT.set(Some(report));
     }
+    Ok(fields)
 }
 
 /// Returns the fields of an object that has no stored state.
@@ -310,8 +302,8 @@ pub fn state_after_turn(
     source: &mut Option<EntrySource>,
     create: impl FnMut() -> CollectionId,
 ) -> Result<Result<SavedState, Failure>, StateError> {
-    let (fields, mut report) = capture_write(false, || instance.fields())?;
-    admit_turn(service, fields, &mut report, before, source, create)
+    let (fields, report) = capture_write(false, || instance.fields())?;
+    admit_turn(service, fields, &report, before, source, create)
 }
 
 /// The part of [`state_after_turn`] that follows the encoding.
@@ -319,12 +311,12 @@ pub fn state_after_turn(
 pub(super) fn admit_turn(
     service: &dyn Executable,
     mut fields: Fields,
-    report: &mut StateReport,
+    report: &StateReport,
     before: &Fields,
     source: &mut Option<EntrySource>,
     create: impl FnMut() -> CollectionId,
 ) -> Result<Result<SavedState, Failure>, StateError> {
-    report.accept_prepared(service, &fields);
+    report.warn_of_changes(service, &fields);
     if report.refusal(|_| 0).is_some() {
         let (_, stored) = capture(false, || service.instantiate(before)?.fields())?;
         let allowed = |field: &str| if before.contains_key(field) { stored.non_finite(field) } else { 0 };

@@ -157,11 +157,8 @@ impl SerializeStruct for Collector {
         self.put(name.to_owned(), value)
     }
 
-    fn skip_field(&mut self, name: &'static str) -> Result<(), FieldError> {
-        capture::with_report(|report| {
-            report.composition.is_irregular = true;
-            report.composition.skipped.push(name);
-        });
+    fn skip_field(&mut self, _: &'static str) -> Result<(), FieldError> {
+        capture::with_report(|report| report.composition.is_irregular = true);
         Ok(())
     }
 

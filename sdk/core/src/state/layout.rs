@@ -30,6 +30,8 @@ pub struct StateLayout {
     pub fields: &'static [FieldNames],
     /// Whether the struct reads no other names. A flattened field or a conversion may read any.
     pub is_complete: bool,
+    /// Whether each field loads from its own JSON alone.
+    pub has_separate_fields: bool,
     /// The option `removed`.
     pub removed: &'static [&'static str],
     /// The option `migrate`.
@@ -84,7 +86,8 @@ impl StateView {
 
 impl StateLayout {
     /// The layout of a type that implements `Entity` by hand.
-    pub const UNKNOWN: Self = Self { fields: &[], is_complete: false, removed: &[], migrate: None, reload: None };
+    pub const UNKNOWN: Self =
+        Self { fields: &[], is_complete: false, has_separate_fields: false, removed: &[], migrate: None, reload: None };
 
     pub(super) fn has_aliases(&self) -> bool {
         self.fields.iter().any(|field| !field.aliases.is_empty())

@@ -1,34 +1,187 @@
-//! Loads the fields that are about to be stored, and compares the result with the struct.
+//! Decodes the fields that are about to be stored. After a turn, the copies take their places in the struct.
 
-use serde::de::IgnoredAny;
+use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::capture::{StateReport, capture};
-use super::equality::UnequalFields;
-use super::layout::Reload;
+use super::capture::{StateReport, capture, capture_write};
+use super::equality::FieldVisitor;
+use super::layout::{Reload, StateLayout};
+use super::loading::reload;
+use super::reuse::JsonOffer;
 use super::{State, StateError};
-use crate::Entity;
 use crate::attempt::scope;
 use crate::json::members::{Members, member_text, object_text};
 use crate::json::proof::TypeProof;
 use crate::json::{Encoding, Scan, is_same};
 use crate::outline::derived_shape;
-use crate::service::Fields;
+use crate::service::{Executable, Fields};
+use crate::{Entity, changed_values, panics};
 
-/// Loads a struct, compares it with the written one, and encodes it.
-pub(super) type ComparingReload<'a> = &'a dyn Fn(&Fields, &mut UnequalFields) -> Result<Fields, StateError>;
+/// The check of one write. Its findings go to `report`.
+pub struct ReadBack<'a> {
+    pub(super) fields: &'a Fields,
+    pub(super) report: &'a mut StateReport,
+    /// Returns whether a field is stored, and has had the same JSON before the handler.
+    pub(super) is_unchanged: &'a dyn Fn(&str) -> bool,
+}
 
-/// A field that would not load as it is written.
+/// The effect of a read-back on the struct.
+pub enum Settlement {
+    /// It equals its copy, or the write is refused.
+    Kept,
+    /// It has taken fields of its copy, and now has this encoding.
+    Replaced(Fields),
+    /// Only a load can give it the stored values.
+    NeedsReload,
+}
+
+pub(super) struct DecodedCopy<T> {
+    entity: T,
+    /// The fields that may differ from the original. It is `None` if one of them may hold a collection.
+    stale: Option<Vec<&'static str>>,
+}
+
+impl ReadBack<'_> {
+    pub(crate) fn settle<T: Entity>(mut self, entity: &mut T, service: &dyn Executable) -> Settlement {
+        let Some(mut copy) = self.decode(entity) else { return Settlement::Kept };
+        // An infinity comes from a default or a conversion, and the copy has NaN in its place.
+        let can_swap = T::__CAN_SWAP && self.report.non_finite_fields().is_empty();
+        let Some(stale) = copy.stale.filter(|_| can_swap) else { return Settlement::NeedsReload };
+        if stale.is_empty() {
+            return Settlement::Kept;
+        }
+        entity.__swap(&mut copy.entity, &stale);
+        if !service.prepare(entity) {
+            return Settlement::NeedsReload;
+        }
+        let _offer = JsonOffer::new(self.fields);
+        capture(false, || entity.save()).map_or(Settlement::NeedsReload, |(fields, _)| Settlement::Replaced(fields))
+    }
+
+    /// Returns `None` after a refusal. The callees are not generic, so that all object types share their code.
+    pub(super) fn decode<T: Entity>(&mut self, entity: &T) -> Option<DecodedCopy<T>> {
+        let mut copy = None;
+        let differing = self.recode(&T::__LAYOUT, &mut |fields| copy.insert(T::load(fields)?).save())?;
+        let copy = copy?;
+        let stale = self.compare(&T::__LAYOUT, &differing, &|visit| entity.__compare(&copy, visit));
+        self.note_differing(differing, &|| entity.save());
+        Some(DecodedCopy { entity: copy, stale })
+    }
+
+    /// A change from `None` to `Some(None)` keeps the JSON.
+    fn is_changed(&self, field: &str) -> bool {
+        !(self.is_unchanged)(field) || self.report.null_somes(field) > 0
+    }
+
+    /// Returns the fields whose copies encode differently.
+    fn recode(
+        &mut self,
+        layout: &StateLayout,
+        load_and_save: &mut dyn FnMut(&Fields) -> Result<Fields, StateError>,
+    ) -> Option<BTreeSet<String>> {
+        let is_decoded = |name: &String| !layout.has_separate_fields || self.is_changed(name);
+        let mut written = self.fields.clone();
+        written.retain(|name, _| is_decoded(name));
+        let _offer = JsonOffer::new(&written);
+        let (read, mut findings) = match scope::outside(|| capture_write(false, || load_and_save(&written))) {
+            Ok(loaded) => loaded,
+            Err(error) => {
+                self.report.refused.push(unreadable(error, self.report));
+                return None;
+            }
+        };
+        let differs = |name: &&String| {
+            !is_reordered(&written, &read, name) || findings.null_somes(name) < self.report.null_somes(name)
+        };
+        let added = read.keys().filter(|name| !self.fields.contains_key(*name));
+        let differing = written.keys().filter(differs).chain(added).cloned().collect();
+        findings.refused.retain(|field| field.name.as_ref().is_none_or(is_decoded));
+        self.report.refused = findings.refused;
+        self.report.refused.is_empty().then_some(differing)
+    }
+
+    /// Returns [`DecodedCopy::stale`].
+    fn compare(
+        &mut self,
+        layout: &StateLayout,
+        differing: &BTreeSet<String>,
+        visit_fields: &dyn Fn(FieldVisitor<'_>),
+    ) -> Option<Vec<&'static str>> {
+        let mut stale = Vec::new();
+        let mut collections = 0;
+        let is_unlisted = |name: &str| layout.field(name).is_none();
+        visit_fields(&mut |name, are_equal| {
+            // The copy of a collection lacks the unsaved entries.
+            if self.report.collections.iter().any(|it| it.lock().field.as_deref() == Some(name)) {
+                collections += 1;
+            } else if differing.iter().any(|other| other == name || is_unlisted(name) && is_unlisted(other)) {
+                stale.push(name);
+            } else if !self.report.is_plain() && (is_unlisted(name) || self.is_changed(name)) {
+                // User code may panic on the copy, which lacks its `skip` members, and the write must stand.
+                let compared = panics::can_be_caught().then(|| catch_unwind(AssertUnwindSafe(are_equal)).ok()?);
+                let are_equal = compared.flatten();
+                stale.extend((are_equal != Some(true)).then_some(name));
+                if are_equal == Some(false) {
+                    self.report.changed.push(ChangedField::Unequal(name));
+                }
+            }
+        });
+        (collections == self.report.collections.len()).then_some(stale)
+    }
+
+    /// Ignores an encoding with a random part, such as an encrypted one.
+    fn note_differing(&mut self, differing: BTreeSet<String>, save: &dyn Fn() -> Result<Fields, StateError>) {
+        if !differing.is_empty()
+            && let Ok((again, _)) = capture(false, save)
+        {
+            let repeatable = differing.into_iter().filter(|name| again.get(name) == self.fields.get(name));
+            self.report.changed.extend(repeatable.map(ChangedField::OtherEncoding));
+        }
+    }
+}
+
+/// Returns whether both encodings of a field seem to have the same bytes in any order, as those of a hash map do.
+/// An exact answer would cost several times the turn. A wrong one omits a warning, or keeps an equal value.
+fn is_reordered(written: &Fields, read: &Fields, name: &str) -> bool {
+    let sum = |json: &[u8]| json.iter().fold(0_u32, |sum, byte| sum.wrapping_add(u32::from(*byte) * u32::from(*byte)));
+    written.get(name).zip(read.get(name)).is_some_and(|(one, other)| one == other || sum(one) == sum(other))
+}
+
+/// A field that loads as another value.
+pub(super) enum ChangedField {
+    Unequal(&'static str),
+    OtherEncoding(String),
+}
+
+impl ChangedField {
+    pub(super) fn warn(&self, service: &dyn Executable, fields: &Fields, report: &StateReport) {
+        let place = match self {
+            Self::Unequal(name) => format!("field `{name}`"),
+            Self::OtherEncoding(name) if service.state_layout().field(name).is_some() => format!("field `{name}`"),
+            // The keys of a flattened map are data.
+            Self::OtherEncoding(_) => "the state".to_owned(),
+        };
+        // The read-back does not call the function of `bind_prepared`.
+        let is_restored = || {
+            matches!(self, Self::OtherEncoding(name) if report.null_somes(name) == 0
+                && reload(service, fields).is_ok_and(|(read, _)| is_reordered(fields, &read, name)))
+        };
+        if !changed_values::is_reported(&service.descriptor().name, &place) && !is_restored() {
+            changed_values::report(&service.descriptor().name, &place);
+        }
+    }
+}
+
+/// A field that would not load.
 pub(super) struct RefusedField {
     /// `None` if serde does not name it.
     pub(super) name: Option<String>,
     pub(super) reason: String,
-    /// Whether it loads, but with other JSON.
-    pub(super) has_other_json: bool,
 }
 
 impl RefusedField {
     pub(super) fn new(name: &str, reason: &str) -> Self {
-        Self { name: Some(name.to_owned()), reason: format!("field `{name}`: {reason}"), has_other_json: false }
+        Self { name: Some(name.to_owned()), reason: format!("field `{name}`: {reason}") }
     }
 }
 
@@ -51,53 +204,13 @@ fn round_trip(sample: &str, reload: Reload) -> Option<Encoding> {
     Some(Encoding { json: object_text(&members), scan })
 }
 
-/// Returns the `fields` that would not load as in the struct that `save` encodes.
-pub(super) fn read_back(
-    fields: &Fields,
-    report: &mut StateReport,
-    save: &dyn Fn() -> Result<Fields, StateError>,
-    reload: ComparingReload<'_>,
-    unequal: &mut UnequalFields,
-) -> Option<Vec<RefusedField>> {
-    let load = |with_sets, unequal: &mut _| scope::outside(|| capture(with_sets, || reload(fields, unequal)));
-    let (read, findings) = match load(false, unequal) {
-        Ok(loaded) => loaded,
-        Err(error) => return Some(vec![unreadable(error, report)]),
-    };
-    // Another order may be that of a set, so it is no reason to refuse.
-    report.composition.is_irregular |= report.proof.is_none() || *fields != read;
-    if findings.composition.digest == report.composition.digest && is_same_state(fields, &read) {
-        return None;
-    }
-    // Only a report with sets has the findings of each field.
-    let (written, mut written_report) = capture(true, save).ok()?;
-    let (read, mut read_report) = load(true, &mut UnequalFields::default()).ok()?;
-    let added = read.keys().filter(|field| !written.contains_key(*field));
-    let refused = written.keys().chain(added).filter_map(|field| {
-        // Neither an encoding with a random part nor another format than JSON can be compared.
-        let is_comparable = fields.get(field).zip(written.get(field)).is_none_or(|(first, second)| {
-            is_same(first, second) && serde_json::from_slice::<IgnoredAny>(first).is_ok()
-        });
-        let read = take_encoding(field, &read, &mut read_report);
-        let written = take_encoding(field, &written, &mut written_report);
-        let refused = RefusedField::new(field, &written.difference(&read)?);
-        is_comparable.then(|| RefusedField { has_other_json: !is_same(&written.json, &read.json), ..refused })
-    });
-    Some(refused.collect())
-}
-
-fn take_encoding(field: &str, fields: &Fields, report: &mut StateReport) -> Encoding {
-    let json = fields.get(field).map(|json| String::from_utf8_lossy(json).into_owned());
-    Encoding { json: json.unwrap_or_default(), scan: report.scans.remove(field).unwrap_or_default() }
-}
-
 fn unreadable(StateError { field, reason, .. }: StateError, report: &StateReport) -> RefusedField {
     let reason = match field {
         Some(field) => return RefusedField::new(&field, &format!("it cannot be read back: {reason}")),
         None if report.collections.is_empty() => format!("it cannot be read back: {reason}"),
         None => format!("it cannot be read back: {reason}; a `Map` or `Log` cannot be inside `#[serde(flatten)]`"),
     };
-    RefusedField { name: None, reason, has_other_json: false }
+    RefusedField { name: None, reason }
 }
 
 /// Returns whether two encodings have the same fields with the same values, whatever the order of their lists.

@@ -11,7 +11,6 @@ use super::layout::StateLayout;
 use super::read_back::prove;
 use super::{State, StateError, encode_fields, nan};
 use crate::collection::handle::CollectionHandle;
-use crate::json::Composition;
 use crate::json::proof::TypeProof;
 use crate::panics;
 use crate::service::Fields;
@@ -87,67 +86,38 @@ fn is_migrated_away(layout: &StateLayout, name: &'static str, json: &str, defaul
 #[inline]
 #[must_use]
 pub fn describes_fields() -> bool {
-    with_report(|report| !report.is_proved()) == Some(true)
+    with_report(|report| !report.is_write) == Some(true)
 }
 
-/// A field with its stored name. Method resolution selects [`DescribedField`] before [`OtherField`].
-pub struct NamedField<'a, F>(pub &'static str, pub &'a F);
+/// A field of the struct. Method resolution selects [`DescribedField`] before [`OtherField`].
+pub struct TypedField<'a, F>(pub &'a F);
 
-/// The field types whose contents can be reached.
+/// Maps and logs.
 pub trait DescribedField {
-    /// Adds the facts that the field's JSON does not show to the report of the save.
+    /// Gives the collection the type of its entries.
     fn describe_field(&self);
 }
 
 /// All other field types.
 pub trait OtherField {
-    /// See [`DescribedField::describe_field`].
-    fn describe_field(&self);
+    /// Does nothing.
+    fn describe_field(&self) {}
 }
 
-impl<F> OtherField for &NamedField<'_, F> {
+impl<F> OtherField for &TypedField<'_, F> {}
+
+impl<K, V: Serialize + DeserializeOwned> DescribedField for TypedField<'_, Map<K, V>> {
     fn describe_field(&self) {
-        add_variants(self.0, std::slice::from_ref(self.1));
+        set_entry_type::<V>(&self.0.handle);
     }
 }
 
-impl<T> DescribedField for NamedField<'_, Option<T>> {
+impl<T: Serialize + DeserializeOwned> DescribedField for TypedField<'_, Log<T>> {
     fn describe_field(&self) {
-        add_variants(self.0, self.1.as_slice());
-    }
-}
-
-impl<T> DescribedField for NamedField<'_, Vec<T>> {
-    fn describe_field(&self) {
-        add_variants(self.0, self.1);
-    }
-}
-
-impl<K, V: Serialize + DeserializeOwned> DescribedField for NamedField<'_, Map<K, V>> {
-    fn describe_field(&self) {
-        set_entry_type::<V>(&self.1.handle);
-    }
-}
-
-impl<T: Serialize + DeserializeOwned> DescribedField for NamedField<'_, Log<T>> {
-    fn describe_field(&self) {
-        set_entry_type::<T>(&self.1.handle);
+        set_entry_type::<T>(&self.0.handle);
     }
 }
 
 fn set_entry_type<T: Serialize + DeserializeOwned>(collection: &CollectionHandle) {
     collection.lock().recode = Some(|json| serde_json::to_string(&nan::from_slice::<T>(json.as_bytes()).ok()?).ok());
-}
-
-fn add_variants<T>(field: &str, values: &[T]) {
-    let mut variants = Composition::default();
-    values.iter().for_each(|value| variants.add_discriminant(value));
-    add_to_field(field, &variants);
-}
-
-fn add_to_field(field: &str, variants: &Composition) {
-    with_report(|report| {
-        report.composition.extend(variants);
-        report.scans.get_mut(field).into_iter().for_each(|scan| scan.composition.extend(variants));
-    });
 }

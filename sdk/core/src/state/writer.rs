@@ -38,8 +38,8 @@ pub(crate) struct StateWriter {
     redirects: BTreeMap<String, String>,
     /// The stored fields that the struct neither reads nor writes.
     unknown: Vec<String>,
-    /// The shapes of the fields that have unknown members.
-    shapes: BTreeMap<String, Shape>,
+    /// The fields in which a write has found unknown members, with their shapes once those are traced.
+    shapes: BTreeMap<String, Option<Shape>>,
 }
 
 impl StateWriter {
@@ -50,6 +50,8 @@ impl StateWriter {
 
     /// Returns the fields to store in place of `stored`, now that the struct encodes as `after`.
     pub(crate) fn write(&mut self, service: &dyn Executable, stored: &Fields, after: Fields) -> Fields {
+        // A separate field keeps its form until it changes, and the merge then checks it.
+        let may_have_stale_forms = self.upgraded.is_some() || !self.layout.has_separate_fields;
         let mut next = self.upgraded.take().unwrap_or_else(|| stored.clone());
         for name in self.seen.keys().filter(|name| !after.contains_key(*name)) {
             next.remove(self.stored_name(name));
@@ -67,7 +69,9 @@ impl StateWriter {
         if !self.unknown.is_empty() && self.layout.may_read_others() {
             self.drop_superseded(object, &mut next);
         }
-        self.replace_stale(service, &mut next, &after);
+        if may_have_stale_forms {
+            self.replace_stale(service, &mut next, &after);
+        }
         object.store_computed(&mut next, &self.redirects, VaryingValue::Skip);
         if next.len() == 1 {
             // A struct that omits everything has no state to protect.
@@ -102,7 +106,7 @@ impl StateWriter {
     ) -> Option<Bytes> {
         let loaded = text(Some(loaded).filter(|loaded| *loaded != stored)?)?;
         let stored = text(stored)?;
-        if dropped_members(stored, loaded).is_empty() {
+        if !self.shapes.contains_key(name) && dropped_members(stored, loaded).is_empty() {
             return None;
         }
         let changed = text(after.get(name)?)?;
@@ -111,10 +115,10 @@ impl StateWriter {
             let probe = replace_parts(loaded, &[part], r#""?""#);
             layout.recode_field(service, after, name, &probe).is_some_and(|read| is_same(read, &probe))
         };
-        let traced = self.shapes.entry(name.to_owned());
+        let traced = self.shapes.entry(name.to_owned()).or_default();
         let shape = || {
             if panics::can_be_caught() {
-                traced.or_insert_with(|| layout.shape_of_field(service, name)).clone()
+                traced.get_or_insert_with(|| layout.shape_of_field(service, name)).clone()
             } else {
                 observe(|| _ = layout.recode_field(service, after, name, loaded)).shape_of_field(name)
             }
@@ -129,10 +133,8 @@ impl StateWriter {
         };
         let merged = StoredValue { stored, loaded }.merge(changed, Owner { facts, path: &[], is_fixed: true });
         let merged = without_conflicts(merged, changed, &|json| layout.recode_field(service, after, name, json));
-        let kept = merged.as_ref().map_or(0, |merged| count_dropped_values(merged, changed));
-        if kept < count_dropped_values(stored, loaded) {
-            warn_of_dropped_members(&service.descriptor().name, name);
-        }
+        let kept = StoredValue { stored: merged.as_deref().unwrap_or(changed), loaded: changed };
+        warn_of_dropped_members(&service.descriptor().name, name, StoredValue { stored, loaded }, kept);
         merged.map(Bytes::from)
     }
 
@@ -200,9 +202,13 @@ impl StateWriter {
     }
 }
 
-fn warn_of_dropped_members(service: &str, field: &str) {
+fn warn_of_dropped_members(service: &str, field: &str, before: StoredValue<'_>, after: StoredValue<'_>) {
     static WARNED: WarnedSubjects = WarnedSubjects::new();
-    if WARNED.insert([service, field]) {
+    // Counting costs many times the turn, so the lengths decide first.
+    let has_same_surplus = before.stored.len() + after.loaded.len() == after.stored.len() + before.loaded.len();
+    let count = |value: StoredValue<'_>| count_dropped_values(value.stored, value.loaded);
+    let subject = [service, field];
+    if !has_same_surplus && !WARNED.contains(subject) && count(after) < count(before) && WARNED.insert(subject) {
         tracing::warn!(
             service,
             field,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use abide_model::protocol::Failure;
+use abide_sdk::__private::{ReadBack, Settlement};
 use abide_sdk::macro_support::{IndexDeclaration, StateLayout, UnfitIndex};
 use abide_sdk::outline::ServiceOutline;
 use abide_sdk::service::{
@@ -60,6 +61,10 @@ struct ObservedInstance {
 impl Instance for ObservedInstance {
     fn fields(&self) -> Result<Fields, StateError> {
         self.inner.fields()
+    }
+
+    fn settle(&self, _: &dyn Executable, check: ReadBack<'_>) -> Settlement {
+        self.inner.settle(&*self.code, check)
     }
 
     fn layout(&self) -> StateLayout {

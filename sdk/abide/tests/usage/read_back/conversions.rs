@@ -9,8 +9,6 @@ use abide::testing::World;
 use serde::ser::SerializeStruct as _;
 use serde::{Deserializer, Serializer};
 
-use crate::assert_fails;
-
 /// Its `Serialize` calls serde as a derived one would, and keeps small values.
 #[derive(Debug, Deserialize)]
 struct CappedScore {
@@ -70,27 +68,6 @@ fn sorted<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Erro
     Ok(ranks)
 }
 
-fn normalised<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-    Ok(String::deserialize(deserializer)?.trim().to_lowercase())
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(untagged)]
-enum EntryKind {
-    Free { lane: u8 },
-    Paid { lane: u8, fee: f64 },
-    Best(f64),
-    Licence(u64),
-}
-
-#[derive(Serialize, Deserialize)]
-struct Entrant {
-    #[serde(deserialize_with = "normalised")]
-    name: String,
-    club: Option<Option<String>>,
-    entry: Option<EntryKind>,
-}
-
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(tag = "kind")]
 enum HeatStage {
@@ -125,29 +102,17 @@ impl Heat {
     fn show(&self, _cx: &Read) -> String {
         format!("{:?} {:?} {:?} {:?}", self.stage, self.jumps, self.weight, self.ranks)
     }
-
-    fn greet(&self, _cx: &Read, entrant: Entrant) -> String {
-        entrant.name
-    }
 }
 
 #[abide::test(bind(Heat))]
 async fn converted_fields_have_the_same_values_after_a_crash(world: World) {
-    for key in ["serialize_with", "skip_serializing", "order"] {
+    for key in ["untagged", "serialize_with", "skip_serializing", "order"] {
         let heat = world.client().object::<Heat>(key);
         heat.change().await.unwrap();
         let before = heat.show().await.unwrap();
         world.crash().await;
         assert_eq!(heat.show().await.unwrap(), before, "{key}");
     }
-}
-
-#[abide::test(bind(Heat))]
-async fn nested_variant_that_loads_as_another_is_refused(world: World) {
-    let heat = world.client().object::<Heat>("untagged");
-    let before = heat.show().await.unwrap();
-    assert_fails(heat.change().await, "field `jumps`: a part is read back as another variant");
-    assert_eq!(heat.show().await.unwrap(), before);
 }
 
 #[object]
@@ -173,14 +138,4 @@ async fn plain_object_after_a_turn_stays_in_memory(world: World) {
     for turns in 1..=3 {
         assert_eq!(world.client().object::<LapCounter>("a").time().await.unwrap(), turns);
     }
-}
-
-#[abide::test(bind(Heat))]
-async fn normalised_argument_arrives_unless_json_loses_a_part(world: World) {
-    let greet =
-        |club, entry| world.client().object::<Heat>("a").greet(Entrant { name: " İda\n".to_owned(), club, entry });
-    assert_eq!(greet(None, None).await.unwrap(), "İda".to_lowercase());
-    assert_fails(greet(None, Some(EntryKind::Licence(u64::MAX))).await, "read back");
-    assert_fails(greet(Some(None), None).await, "read back");
-    assert_fails(greet(None, Some(EntryKind::Paid { lane: 1, fee: 5.5 })).await, "read back");
 }

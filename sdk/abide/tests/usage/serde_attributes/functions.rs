@@ -11,7 +11,7 @@ top_level!(FieldFunctions, ConvertedFrom, TriedFrom, Remote);
 const PERCENT_MAX: u32 = 100;
 
 fn inflate(percent: u32) -> u32 {
-    if percent > PERCENT_MAX { 2 * percent } else { percent }
+    if percent > PERCENT_MAX { 2 * PERCENT_MAX } else { percent }
 }
 
 mod percent {

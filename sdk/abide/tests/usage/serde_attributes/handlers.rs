@@ -56,6 +56,11 @@ pub(super) trait SampleObject: abide::Handlers + Default + serde::de::Deserializ
     type Value: Sampled;
 
     fn view(&self) -> DebugView;
+
+    /// Returns the value that the JSON of `value` loads as.
+    fn copy(value: &Self::Value) -> Option<Self::Value> {
+        serde_json::from_str(&serde_json::to_string(value).ok()?).ok()
+    }
 }
 
 /// Implements [`SampleObject`] for an object whose samples replace its whole state.
@@ -63,6 +68,10 @@ macro_rules! top_level {
     ($($object:ident),+) => {$(
         impl SampleObject for $object {
             type Value = Self;
+
+            fn copy(value: &Self) -> Option<Self> {
+                abide::Entity::load(&abide::encode_fields(value).ok()?).ok()
+            }
 
             fn view(&self) -> DebugView {
                 DebugView { values: [(Destination::TopLevel, vec![format!("{self:?}")])].into(), writes: None }

@@ -40,8 +40,23 @@ enum WriteOutcome {
 /// The outcomes of the writes in one world, or the first violation.
 type WriteHistory = Result<Vec<WriteOutcome>, String>;
 
+/// The `Debug` texts of a sample.
+struct SampleTexts {
+    written: String,
+    /// `None` if the sample must be refused.
+    copy: Option<String>,
+}
+
+impl SampleTexts {
+    fn of<T: SampleObject>(value: T::Value) -> Self {
+        let written = format!("{value:?}");
+        let copy = T::copy(&value).filter(|_| !written.contains("NaN"));
+        Self { written, copy: copy.map(|copy| format!("{copy:?}")) }
+    }
+}
+
 pub(super) fn check<T: SampleObject>() {
-    let samples = T::Value::samples().into_iter().map(|sample| sample.map(|value| format!("{value:?}")));
+    let samples = T::Value::samples().into_iter().map(|sample| sample.map(SampleTexts::of::<T>));
     // A new key has the defaults of its fields, which can differ from the struct's `Default`.
     let initial = serde_json::from_str::<T>("{}").unwrap_or_default().view();
     let builder = || World::builder().bind::<T>();
@@ -52,7 +67,7 @@ pub(super) fn check<T: SampleObject>() {
 struct ReloadProperty {
     object: &'static str,
     builder: fn() -> WorldBuilder,
-    samples: Vec<Sample<String>>,
+    samples: Vec<Sample<SampleTexts>>,
     initial: DebugView,
 }
 
@@ -106,14 +121,23 @@ impl ReloadProperty {
         let mut model = self.initial.clone();
         let mut outcomes = Vec::new();
         for write in writes {
-            let value = &self.samples[write.sample].value;
-            let describe = |violation| format!("{value}: {violation} ({write:?}, reloads: {reloads:?})");
+            let Sample { value: SampleTexts { written, copy }, soundness } = &self.samples[write.sample];
+            let describe = |violation| format!("{written}: {violation} ({write:?}, reloads: {reloads:?})");
+            let is_sound = name_in_refusal(*soundness, write.destination).is_none();
+            let expected = if is_sound { Some(written) } else { copy.as_ref() };
             let outcome = self.write(world, write).await.map_err(describe)?;
-            if outcome == WriteOutcome::Stored {
-                apply(&mut model, write.destination, value);
+            // A change that a field's JSON does not show may stay in memory until a load.
+            let is_field =
+                matches!(write.destination, Destination::TopLevel | Destination::Field | Destination::Optional);
+            let may_be_cached = is_field && !is_sound && model.values[&write.destination].first() == expected;
+            match (&outcome, expected) {
+                (WriteOutcome::Stored, Some(value)) => apply(&mut model, write.destination, value),
+                (WriteOutcome::Refused, None) => {}
+                _ => return Err(describe(format!("it loads as {expected:?}, but its outcome is {outcome:?}"))),
             }
             outcomes.push(outcome);
             match reloads {
+                Reloads::Never if may_be_cached => world.advance(3 * IDLE).await,
                 Reloads::Never => world.settle().await,
                 Reloads::Always if rng.u8(..8) == 0 => world.crash().await,
                 Reloads::Always => world.advance(3 * IDLE).await,

@@ -7,11 +7,11 @@ use serde::de::DeserializeOwned;
 
 #[derive(Clone, Copy)]
 pub(super) enum Soundness {
-    /// Every write must succeed.
+    /// It loads as it was written.
     Sound,
-    /// Serde omits a field and reads another default. An object stores that field, but a nested value may be refused.
+    /// Serde omits a field and reads another default. An object stores that field, but a nested value gets the default.
     Omitted,
-    /// A write may be refused. At the top level, the refusal must contain this name.
+    /// It may load as another value, or not at all. At the top level, a refusal must contain this name.
     Lossy(&'static str),
 }
 

@@ -115,7 +115,7 @@ samples! { Untagged:
     lossy(Self::Long { id: 1, extra: 2 }),
 }
 
-/// Both variants make the same calls to a serializer. Abide distinguishes them only outside other user types.
+/// Both variants make the same calls to a serializer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(super) enum Ambiguous {

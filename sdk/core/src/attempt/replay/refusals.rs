@@ -1,6 +1,7 @@
 //! Refuses the values of a flow that cannot be read back.
 //!
-//! Earlier releases accepted such values. A step records each refusal, so a replay accepts a value that has none.
+//! A step records each refusal, and a replay follows that record. Some earlier releases accepted all values, and others
+//! also refused those that load as another value.
 
 use abide_model::protocol::{Code, RawMessage};
 use bytes::Bytes;
@@ -31,9 +32,11 @@ impl Replay {
     /// all come before it.
     fn decide(&mut self, value: Encoded, is_recorded: fn(&Self) -> bool) -> Result<Bytes, String> {
         // Earlier builds can replay only the refusal of a number.
-        let may_refuse = value.has_lost_number || !self.state_rules().is_before_level_14();
+        let may_refuse = value.has_lost_number || value.loss.is_some() && !self.state_rules().is_before_level_14();
         self.journal.add_sets(value.sets);
-        let Some(loss) = value.loss else { return Ok(value.bytes) };
+        if value.loss.is_none() && !value.is_changed {
+            return Ok(value.bytes);
+        }
         let completion = *self.upcoming_completions().end();
         let name = if value.has_lost_number {
             REFUSAL.to_owned()
@@ -42,11 +45,16 @@ impl Replay {
             format!("{REFUSAL} {}", self.losses)
         };
         let refusal = run_message(completion, &name);
-        let is_refused =
-            if is_recorded(self) { self.journal.commands().any(|recorded| *recorded == refusal) } else { may_refuse };
+        let is_refused = if is_recorded(self) {
+            let place = self.journal.find_completion(completion);
+            place.and_then(|place| self.journal.commands().nth(place)) == Some(&refusal)
+        } else {
+            may_refuse
+        };
         if !is_refused {
             return Ok(value.bytes);
         }
+        let loss = value.loss.unwrap_or_else(|| "another value is read back".to_owned());
         let recorded = self.instant_step(&name, |_| serde_json::Value::from(loss.as_str()).to_string().into());
         Err(serde_json::from_slice(&recorded).unwrap_or(loss))
     }

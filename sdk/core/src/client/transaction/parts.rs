@@ -95,6 +95,7 @@ pub(super) fn encode<C>(
         if let Some(loss) = input.loss {
             argument.loss.get_or_insert(unencodable(loss).message);
         }
+        argument.is_changed |= input.is_changed;
         argument.has_lost_number |= input.has_lost_number;
         argument.sets.get_or_insert_default().extend(input.sets);
         parts.push(PartRequest { input: input.bytes, ..part });
