@@ -99,6 +99,8 @@ pub enum ProblemKind {
     Subscription,
     /// An import from Restate has not finished. Counts invocations, up to 2,000 per partition.
     Import,
+    /// A written value loads as another one. Counts nothing.
+    ChangedValue,
     /// A kind of a later build.
     #[default]
     #[serde(other)]
@@ -122,6 +124,7 @@ impl ProblemKind {
             Self::DeadLetters => "ops/manual/src/guides/errors.md#redrive-a-dead-letter",
             Self::Silent => "ops/manual/src/reference/restate.md#requests-to-deployments",
             Self::Mailbox => "ops/manual/src/reference/limits.md#mailboxes",
+            Self::ChangedValue => "ops/manual/src/guides/state.md#stored-and-refused-values",
             Self::Import => "ops/manual/src/operate/import.md",
             Self::ClosedLimit => "ops/manual/src/guides/limits.md",
             Self::Index => "ops/manual/src/operate/indexes.md#problems",
@@ -158,6 +161,7 @@ impl ProblemKind {
             | Self::StaleSchedule
             | Self::Index
             | Self::Projection
+            | Self::ChangedValue
             | Self::Unknown => None,
         }
     }

@@ -514,6 +514,17 @@ pub(crate) struct Activities {
     /// The ids of the deployments on which the node runs attempts.
     #[prost(string, repeated, tag = "3")]
     pub(crate) busy_deployments: Vec<String>,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) changed_values: Vec<ChangedValueReport>,
+}
+
+/// See [`abide_sdk::__private::ChangedValue`].
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
+pub(crate) struct ChangedValueReport {
+    #[prost(string, tag = "1")]
+    pub(crate) service: String,
+    #[prost(string, tag = "2")]
+    pub(crate) place: String,
 }
 
 /// The response to a successful [`Join`].

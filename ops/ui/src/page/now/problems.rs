@@ -52,6 +52,7 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
         ProblemKind::Paused => "Paused",
         ProblemKind::ClosedLimit => "Limit of 0",
         ProblemKind::Import => "Import",
+        ProblemKind::ChangedValue => "Changed value",
         ProblemKind::Erasure => "Erasing",
         ProblemKind::Index => "Index",
         ProblemKind::Prepared => "Prepared",
@@ -129,7 +130,7 @@ fn explanation(problem: &ProblemRow) -> Markup {
 fn has_advice(kind: ProblemKind) -> bool {
     use ProblemKind::{Cluster, Duplicates, Index, Projection, StaleSchedule, StateWithoutCode, WorkWithoutCode};
     matches!(kind, Cluster | Duplicates | Index | Projection | StateWithoutCode | WorkWithoutCode | StaleSchedule)
-        || matches!(kind, ProblemKind::Hold | ProblemKind::SlowCall | ProblemKind::Silent)
+        || matches!(kind, ProblemKind::Hold | ProblemKind::SlowCall | ProblemKind::Silent | ProblemKind::ChangedValue)
 }
 
 fn destination(problem: &ProblemRow) -> Address {
@@ -139,7 +140,7 @@ fn destination(problem: &ProblemRow) -> Address {
         (ProblemKind::Index | ProblemKind::Duplicates, _) => {
             Address::objects(problem.service.as_deref().unwrap_or_default())
         }
-        (ProblemKind::Projection, _) => Address::service(&problem.name),
+        (ProblemKind::Projection | ProblemKind::ChangedValue, _) => Address::service(&problem.name),
         (ProblemKind::StateWithoutCode | ProblemKind::Subscription, _) => Address::new("/ui/services"),
         (ProblemKind::DeadLetters, _) => {
             Address::new("/ui/deadletters").with("service", problem.service.as_deref().unwrap_or_default())
