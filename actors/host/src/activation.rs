@@ -112,6 +112,7 @@ pub(crate) enum Interruption {
     Leaving(LaneKey),
 }
 
+#[allow(clippy::large_enum_variant, reason = "most activations are ready, and a box would slow each turn")]
 enum ActivationPhase {
     Unloaded,
     Loading { since: Instant },
