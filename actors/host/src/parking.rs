@@ -46,6 +46,10 @@ impl CallPark {
         call.responder.0 = ReplyPlace::Parked { park: self.clone(), slot };
     }
 
+    pub(crate) fn contains(&self, binary_id: &[u8]) -> bool {
+        self.0.lock().slots.iter().flatten().any(|parked| parked.call.invoke.id == binary_id)
+    }
+
     /// Removes the calls in the order of their arrival, except the running one with the binary id `spared`. Their
     /// thread must be abandoned.
     pub(crate) fn evacuate(&self, spared: Option<&[u8]>) -> Vec<DirectCall> {

@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use abide_model::command::Invoke;
 use abide_model::hold::CodeSite;
-use abide_model::id::{Millis, ObjectId};
+use abide_model::id::{InvocationId, Millis, ObjectId};
 use parking_lot::{Condvar, Mutex};
 use tokio::time::Instant;
 
@@ -35,6 +36,8 @@ pub(crate) struct AwayObject {
     filled: Condvar,
     calls: CallPark,
     calls_max: usize,
+    /// The turn of this object on a replaced thread, which is not among `calls`.
+    late_turn: OnceLock<InvocationId>,
     containment: Containment,
 }
 
@@ -75,7 +78,12 @@ impl AwayObject {
                 call.refuse(Refusal::Overloaded);
                 return None;
             }
-            ActivationInput::Call(ref mut call) => self.calls.park(call),
+            ActivationInput::Call(ref mut call) => {
+                let is_retry = self.is_retry(&call.invoke);
+                self.calls.park(call);
+                // Clients retry slow calls. The log answers them, so the slow code does not run for each one.
+                call.is_logged_first |= is_retry;
+            }
             ActivationInput::Leading(leadership) => channel.leadership = leadership,
             // The thread has its own ticks.
             ActivationInput::Tick => {
@@ -90,6 +98,11 @@ impl AwayObject {
         channel.inputs.push_back(input);
         self.filled.notify_one();
         None
+    }
+
+    fn is_retry(&self, invoke: &Invoke) -> bool {
+        invoke.idempotency_key.is_some()
+            && (self.late_turn.get().is_some_and(|late| invoke.id() == Some(*late)) || self.calls.contains(&invoke.id))
     }
 
     /// Answers the calls behind a stuck one, which their own thread cannot do.
@@ -150,11 +163,17 @@ impl SideVisit {
             filled: Condvar::new(),
             calls: CallPark::default(),
             calls_max: env.settings.local_queue,
+            late_turn: OnceLock::new(),
             containment: env.settings.containment.clone(),
         });
         all.lock().insert(object.clone(), Arc::clone(&away));
         let all = Arc::clone(all);
         Self { object, lane, source: JobSource::Other, leadership, due: None, prefers_calls: false, away, all }
+    }
+
+    pub(crate) fn after_late_turn(self, id: InvocationId) -> Self {
+        self.away.late_turn.get_or_init(|| id);
+        self
     }
 
     pub(crate) fn waiting_calls(&self) -> &CallPark {

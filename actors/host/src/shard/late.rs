@@ -40,7 +40,7 @@ impl LateTurn {
         if self.has_activation && self.visit.is_none() {
             let object = ObjectId { service: self.site.service.clone(), key: self.site.key.clone() };
             let lane = LaneKey::for_turns(self.site.as_site());
-            self.visit = Some(SideVisit::new(env, all, object, lane, leadership));
+            self.visit = Some(SideVisit::new(env, all, object, lane, leadership).after_late_turn(self.id));
         }
     }
 

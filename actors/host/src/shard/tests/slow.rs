@@ -1,8 +1,37 @@
 //! Code that blocks its thread for a while, and the work beside it.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+
 use super::*;
 
 const SOON: Duration = Duration::from_millis(50);
+
+/// Counts the interrupted flows of the whole process, so only one test may cause any.
+struct InterruptionRecorder(Arc<AtomicU64>);
+
+impl Recorder for InterruptionRecorder {
+    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+        match key.name() {
+            "abide_host_flow_interruptions_total" => Counter::from_arc(Arc::clone(&self.0)),
+            _ => Counter::noop(),
+        }
+    }
+
+    fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
+        Gauge::noop()
+    }
+
+    fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
+        Histogram::noop()
+    }
+}
 
 fn impatient() -> HostSettings {
     HostSettings { move_after: SOON, ..HostSettings::default() }
@@ -34,6 +63,27 @@ fn slow_turn_on_replaced_thread_runs_once_while_its_key_waits() {
     assert_eq!([first, second, third].map(Caller::wait), ["1", "2", "3"].map(value));
     assert_eq!(runs(slow, "blocked"), 1);
     assert_eq!(holds, []);
+}
+
+#[test]
+fn slow_turn_with_retries_runs_once() {
+    let bench = Bench::new(impatient());
+    let call = |id| {
+        let mut request = invoke(id, COUNTER, Some("retried"), "add", "slowly");
+        request.idempotency_key = Some(id.to_string());
+        let (call, caller) = direct(request);
+        assert!(bench.host.handle().call(call).is_ok());
+        caller
+    };
+    let late = id("retried", 1);
+    let aside = id("retried", 2);
+    let callers = [late, late, aside, aside].map(call);
+    wait_for_successor(&bench, late, "beside-retried");
+
+    unblock(late);
+    unblock(aside);
+    assert_eq!(callers.map(Caller::wait), ["1", "1", "2", "2"].map(value));
+    assert_eq!([late, aside].map(|id| runs(id, "blocked")), [1, 1]);
 }
 
 #[test]
@@ -89,7 +139,9 @@ fn running_step_beside_blocking_one_stays_while_idle_flow_moves() {
 }
 
 #[test]
-fn running_step_beside_endless_one_is_repeated_in_the_end() {
+fn running_step_beside_endless_one_is_repeated_and_counted() {
+    let interruptions = Arc::<AtomicU64>::default();
+    metrics::set_global_recorder(InterruptionRecorder(Arc::clone(&interruptions))).unwrap();
     let bench = Bench::new(HostSettings { stuck_after: SOON, repeat_after: SOON, ..impatient() });
     let running = start_step(&bench, "repeated-neighbour", "await_in_step");
     let blocking = start_step(&bench, "endless-blocker", "block_in_step");
@@ -99,5 +151,6 @@ fn running_step_beside_endless_one_is_repeated_in_the_end() {
     bench.port.act(|world| world.retry(running));
     eventually("it completes on another thread", || bench.outcome(running) == success("1"));
     assert_eq!(runs(blocking, "continued"), 0);
+    assert_eq!(interruptions.load(Ordering::Relaxed), 1);
     unblock(blocking);
 }
