@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use abide_model::hold::Hold;
 use abide_model::id::{Millis, NodeId, PartitionId};
 use tokio::time::Instant;
 
@@ -41,9 +42,9 @@ impl NodeStatus {
         self.driver_loads.len()
     }
 
-    /// Returns whether the node gives its leaderships away by itself.
-    pub(crate) fn sheds_leaders(&self) -> bool {
-        self.disk_delay_ms > 0 || self.disk_low || self.stopping
+    /// Returns whether the node gives its leaderships away by itself, or would refuse their calls for a while.
+    pub(crate) fn avoids_leading(&self) -> bool {
+        self.disk_delay_ms > 0 || self.disk_low || self.stopping || self.holds.iter().any(Hold::is_crash_pause)
     }
 }
 

@@ -26,7 +26,7 @@ const LED_PERCENT_MIN: usize = 50;
 /// Returns the plan of the node that reports `own`.
 pub(super) fn plan(cluster: &Cluster, own: &NodeStatus, partitions: u32) -> LocalityPlan {
     let is_active = cluster.wanted().nodes.get(&cluster.node()).is_some_and(|row| row.state() == NodeState::Active);
-    if !is_active || own.sheds_leaders() {
+    if !is_active || own.avoids_leading() {
         return LocalityPlan::default();
     }
     let now = Instant::now();

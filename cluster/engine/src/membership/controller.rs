@@ -152,7 +152,7 @@ impl LivenessTracker {
             }
             let silent = now.duration_since(*last_seen);
             let alive = report.get(node).is_some_and(|report| report.is_alive(now));
-            let slow = report.get(node).is_some_and(|report| report.status.sheds_leaders());
+            let slow = report.get(node).is_some_and(|report| report.status.avoids_leading());
             let drivers = report.get(node).map_or(0, |report| report.status.drivers());
             let silent_ms = if alive { 0 } else { Millis::of(silent) };
             seen.alive.insert(*node, Liveness { alive, silent_ms, slow, drivers });
@@ -202,6 +202,7 @@ mod tests {
     use super::*;
     use crate::cluster::SILENCE_MAX;
     use crate::cluster::wire::NodeStatus;
+    use abide_model::hold::{CRASH_PAUSE_ENDING, Hold, HoldCause};
     use abide_model::table::NodeRow;
 
     fn status(partition: u32, term: u64, node: u32) -> NodeStatus {
@@ -233,5 +234,18 @@ mod tests {
         let seen = tracker.observe(&cluster, Instant::now());
         assert_eq!(seen.groups[&PartitionId(0)].leader, Some(ReplicaId::first(NodeId(1))));
         assert_eq!(seen.alive[&NodeId(2)], Liveness { silent_ms: 2_000, ..Liveness::default() });
+    }
+
+    #[tokio::test]
+    async fn node_in_pause_after_crashes_should_not_lead() {
+        let cluster = Cluster::new(NodeId(1));
+        cluster.set_wanted(Wanted { nodes: [(NodeId(2), NodeRow::default())].into(), ..Wanted::default() });
+        let is_avoided = |reason: &str| {
+            let pause = Hold { cause: HoldCause::Startup.into(), reason: reason.to_owned(), ..Hold::default() };
+            cluster.record_status(NodeId(2), NodeStatus { holds: vec![pause], ..NodeStatus::default() });
+            LivenessTracker::default().observe(&cluster, Instant::now()).alive[&NodeId(2)].slow
+        };
+        assert!(is_avoided(CRASH_PAUSE_ENDING));
+        assert!(!is_avoided("started with `handlers.paused`"));
     }
 }
