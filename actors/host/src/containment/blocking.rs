@@ -12,6 +12,7 @@ use abide_model::hold::{CodePhase, CodeSite, HoldScope};
 use abide_sdk::attempt::blocking::{BlockingJob, BlockingOutput, BlockingThreads};
 use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 
@@ -68,12 +69,15 @@ impl BlockingCall {
             permit = wait_for_start(&self.containment, &self.scope) => permit,
         };
         let thread = std::thread::Builder::new().name("abide-step".into()).stack_size(STACK_BYTES);
-        if let Err(error) = thread.spawn(|| self.run(permit)) {
+        let runtime = Handle::current();
+        if let Err(error) = thread.spawn(move || self.run(&runtime, permit)) {
             tracing::warn!(%error, "cannot start a thread for a blocking step");
         }
     }
 
-    fn run(self, _permit: OwnedSemaphorePermit) {
+    fn run(self, runtime: &Handle, _permit: OwnedSemaphorePermit) {
+        // Code that comes from `spawn_blocking` may spawn tasks, even in a `Drop`.
+        let _runtime = runtime.enter();
         let _watched = self.containment.watch_thread(Arc::default(), ThreadRole::BlockingStep);
         let _entered = marker::enter(self.scope.as_site(), CodePhase::Step);
         let output = match &self.log {
@@ -124,6 +128,8 @@ mod tests {
     use futures_util::future::join_all;
 
     use super::*;
+    use crate::containment::watchdog::{SAMPLE_INTERVAL, WatchdogThread};
+    use crate::settings::HostSettings;
 
     /// Starts a blocking step like a flow of `handler`.
     fn start(
@@ -175,6 +181,34 @@ mod tests {
         let step = start(&containment, "paused", || ());
         assert_waits(&containment, "paused").await;
         containment.remove_local(&HoldAction::Resume(scope));
+        step.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn action_may_use_the_runtime_of_its_flow_or_its_own() {
+        let step = start(&Containment::default(), "bridge", || {
+            Handle::current().block_on(tokio::spawn(async {})).unwrap();
+            tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {});
+        });
+        step.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn action_that_hangs_is_reported_and_not_held() {
+        let settings = HostSettings { stuck_after: Duration::from_millis(5), ..HostSettings::default() };
+        let _watchdog = WatchdogThread::start(&settings).unwrap();
+        let containment = &settings.containment;
+        let (gate, opened) = mpsc::channel();
+        let step = start(containment, "hanging", move || opened.recv().unwrap());
+        let reported = async {
+            while containment.slow_calls().is_empty() {
+                sleep(SAMPLE_INTERVAL).await;
+            }
+        };
+        timeout(Duration::from_secs(60), reported).await.unwrap();
+        assert_eq!(containment.slow_calls()[0].site.handler, "hanging");
+        assert_eq!(containment.holds().own(), []);
+        gate.send(()).unwrap();
         step.await.unwrap();
     }
 

@@ -33,6 +33,8 @@ pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(25);
 const ADVICE_TIME: Duration = Duration::from_millis(200);
 /// Time in one call from which it is slow.
 const SLOW_TIME: Duration = Duration::from_secs(1);
+/// Multiple of [`HostSettings::stuck_after`] from which the action of a blocking step is reported. It may hang.
+const BLOCKING_STEP_FACTOR: u32 = 10;
 /// Stuck keys or invocations from which their whole handler is held. This bounds the threads that one handler can take.
 const STUCK_CALLS_MAX: usize = 8;
 /// Further samples that a check waits, so that its caller finds the hold.
@@ -43,7 +45,7 @@ const ERASED_KEY: &str = "(erased)";
 pub(crate) enum ThreadRole {
     Shard(Box<dyn ReplaceableThread>),
     Flows,
-    /// Its call may take any time, so only its memory is sampled.
+    /// Its call may take any time, so it is reported late and never held.
     BlockingStep,
     Side(Arc<LaneSeat>),
 }
@@ -267,6 +269,10 @@ impl WatchedThread {
         let current = sample.is_open().then(|| self.marker.describe(sample)).flatten();
         self.growth.sample(current.as_ref());
         if matches!(self.role, ThreadRole::BlockingStep) {
+            let is_overdue = SAMPLE_INTERVAL * self.repeats >= limits.stuck_after.saturating_mul(BLOCKING_STEP_FACTOR);
+            if let Some(call) = current.filter(|_| is_overdue && self.slow.is_none()) {
+                self.report_slow(containment, call);
+            }
             return;
         }
         let time_before = self.stopwatch.elapsed();

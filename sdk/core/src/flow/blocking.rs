@@ -22,14 +22,14 @@ impl Flow {
     /// }
     /// ```
     ///
-    /// `action` gets its own thread, outside of any async runtime, and may take as long as it needs. If it ends the
+    /// `action` gets its own thread, as with Tokio's `spawn_blocking`, and may take as long as it needs. If it ends the
     /// process, the node names and quarantines its invocation. A node runs up to 64 actions of each handler at once,
     /// and further ones wait.
     ///
     /// Rust cannot stop a thread. A timeout or a cancellation ends the step and returns its permits, but an action that
     /// has started runs to its end. Give blocking clients a timeout of their own.
     ///
-    /// The `World` of a test stands still while `action` runs, so `action` must not wait for a task of the test.
+    /// The `World` of a test stands still while `action` runs, and gives it no Tokio runtime or task to wait for.
     pub fn run_blocking<F, T>(
         &self,
         name: &str,

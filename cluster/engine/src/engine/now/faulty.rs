@@ -77,7 +77,7 @@ fn call_row(NodeCall { node, call }: &NodeCall) -> ProblemRow {
     let blocked = BlockedCall::new(*node, call);
     let subject = blocked.step.as_ref().map_or(call.phase().subject().to_owned(), |step| format!("step `{step}`"));
     let action = match call.phase() {
-        CodePhase::Step => "move blocking work into `cx.run_blocking`, and give it a timeout; kill a flow that hangs, and restart the node to free its thread".to_owned(),
+        CodePhase::Step => "blocking work needs `cx.run_blocking` and a timeout of its own; kill a flow that hangs, and restart the node to free its thread".to_owned(),
         CodePhase::Check => "look for a lock or a loop in the type's `Default`, `Deserialize` or `migrate`".to_owned(),
         _ => {
             let code = quote(&call.site.for_all_keys().to_string());
