@@ -435,7 +435,11 @@ impl Replay {
 
     /// Begins an operation whose command, staged just before, completes with `completion`.
     pub(crate) fn begin_completion(&mut self, completion: u32) -> OpId {
-        self.begin(NotificationId::Completion(completion), OpKind::Other)
+        let kind = match self.outgoing.staged().last().map(|command| command.code) {
+            Some(Code::SLEEP | Code::GET_PROMISE) => OpKind::LongWait,
+            _ => OpKind::Other,
+        };
+        self.begin(NotificationId::Completion(completion), kind)
     }
 
     /// Like [`Replay::begin_completion`], for the sleep of a timeout that expires at `time`.
@@ -449,7 +453,7 @@ impl Replay {
             SignalId::Index(index) => NotificationId::SignalIndex(index),
             SignalId::Name(name) => NotificationId::SignalName(name),
         };
-        self.begin(on, OpKind::Other)
+        self.begin(on, OpKind::LongWait)
     }
 
     /// Begins to wait for the id of the invocation that the command staged just before creates.

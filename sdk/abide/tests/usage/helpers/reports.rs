@@ -34,6 +34,12 @@ impl Ferry {
         cx.sleep(60 * SECOND).await
     }
 
+    async fn sell(&mut self, cx: &Flow) -> Result<(), Terminal> {
+        self.stops.push(1);
+        self.fares = cx.timeout(SECOND, self.price(cx)).await??;
+        Ok(())
+    }
+
     async fn open_till(&mut self, cx: &Flow) -> Result<&Self, Terminal> {
         cx.sleep(SECOND).await?;
         cx.save().await?;
@@ -98,6 +104,10 @@ impl Ferry {
         Ok(())
     }
 
+    async fn serve(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        self.sell(cx).await
+    }
+
     #[handler(eager_steps = true)]
     async fn hurry(&mut self, cx: &mut Flow) -> Result<u32, Terminal> {
         self.confirm(cx).await
@@ -124,7 +134,8 @@ fn change_that_cannot_commit_is_reported_with_the_remedy() {
 }
 
 #[abide::test(bind(Ferry), crash_at_every_commit)]
-async fn method_without_changes_is_not_reported(world: World) {
+async fn method_without_changes_or_long_waits_is_not_reported(world: World) {
+    world.client().object::<Ferry>("a").serve().await.unwrap();
     world.client().object::<Ferry>("a").cross().await.unwrap();
     world.client().object::<Ferry>("a").hurry().await.unwrap();
     assert!(!world.trace().contains(" mistake "));

@@ -1,11 +1,12 @@
 //! Reports a plain method or an `async` block that waits while it cannot commit its changes.
 //!
+//! Steps and calls end soon, so a change counts only around a *long wait*: a signal, awakeable, promise or sleep.
 //! The attempt cannot read an object that such code borrows, so it uses three kinds of evidence:
 //!
 //! | evidence | time of the report |
 //! |---|---|
-//! | A collection has changes. The attempt shares its handle. | the wait |
-//! | The code has called `cx.save()`. | its next wait |
+//! | A collection has changes. The attempt shares its handle. | the long wait |
+//! | The code has called `cx.save()`. | its next operation |
 //! | A field has changed, and the callers do not name it afterwards. | the next `.await` that sees the state |
 //!
 //! A helper passes the state before it waits, which ends the borrow without a report.
@@ -18,7 +19,7 @@ use crate::service::Fields;
 
 pub(super) struct ObjectBorrow {
     borrower: &'static str,
-    has_waited: bool,
+    has_waited_long: bool,
     has_returned: bool,
     /// The operation of the borrower's latest `cx.save()`.
     save: Option<OpId>,
@@ -30,7 +31,7 @@ impl Replay {
     pub(in crate::attempt) fn begin_borrow(&mut self, borrower: &'static str) {
         self.object_borrow = Some(ObjectBorrow {
             borrower,
-            has_waited: false,
+            has_waited_long: false,
             has_returned: false,
             save: None,
             later_fields: Vec::new(),
@@ -40,7 +41,7 @@ impl Replay {
     /// Records the return to one caller, which may change any field if `later_fields` is `None`.
     pub(in crate::attempt) fn end_borrow(&mut self, later_fields: Option<&[&'static str]>) {
         match (&mut self.object_borrow, later_fields) {
-            (Some(borrow), Some(later_fields)) if borrow.has_waited => {
+            (Some(borrow), Some(later_fields)) if borrow.has_waited_long => {
                 borrow.has_returned = true;
                 borrow.later_fields.extend(later_fields);
             }
@@ -56,9 +57,10 @@ impl Replay {
 
     pub(super) fn check_wait_in_borrow(&mut self, op: OpId) {
         let Some(borrow) = self.object_borrow.as_mut().filter(|borrow| !borrow.has_returned) else { return };
-        borrow.has_waited = true;
+        let is_long = self.ops.is_long_wait(op);
+        borrow.has_waited_long |= is_long;
         let borrower = borrow.borrower;
-        let changed = self.state.collections().iter().map(CollectionHandle::lock).find(|state| state.is_due());
+        let changed = self.state.collections().iter().map(CollectionHandle::lock).find(|it| is_long && it.is_due());
         let changed = changed.and_then(|state| state.field.clone());
         // A save between eager steps has a purpose without any change.
         let is_barrier = self.outgoing.has_eager_steps() && !self.ops.has_outstanding();

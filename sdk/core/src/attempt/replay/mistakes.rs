@@ -53,8 +53,8 @@ pub(super) enum FlowMistake {
     )]
     RandomDefault { rust_type: &'static str },
     #[error(
-        "{borrower} changes `{field}` and awaits, but its changes commit only after it returns: make it a method of \
-         the object with `#[abide::helper]`"
+        "{borrower} changes `{field}` and waits; a change before the wait stays invisible until it returns: make it a \
+         method of the object with `#[abide::helper]`"
     )]
     ChangeInBorrow { borrower: &'static str, field: String },
     #[error(

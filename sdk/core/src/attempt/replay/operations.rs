@@ -38,6 +38,8 @@ pub(super) enum OpKind {
     InvocationId,
     /// The sleep of a timeout. Cancellation interrupts the guarded future but not this sleep.
     Timeout,
+    /// A signal, awakeable, promise or sleep.
+    LongWait,
     Other,
 }
 
@@ -185,6 +187,10 @@ impl Operations {
 
     pub(super) fn is_open_step(&self, completion: u32) -> bool {
         self.op_on(&NotificationId::Completion(completion)).is_some_and(|op| op.kind == OpKind::Step)
+    }
+
+    pub(super) fn is_long_wait(&self, id: OpId) -> bool {
+        self.ops.get(&id).is_some_and(|op| op.kind == OpKind::LongWait)
     }
 
     pub(super) fn notification_of(&self, id: OpId) -> Option<&NotificationId> {
