@@ -4,6 +4,8 @@
 //! the elements of a list are named by their indices. A whole encoding could not replace the text, because it lacks
 //! the members that have `skip_serializing` or belong to another build.
 
+pub(crate) mod constant;
+
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -128,8 +130,10 @@ impl DefaultSearch {
     }
 }
 
+/// Accepts only numbers and the forms of ISO 8601, so that a default such as an API key stays out of the journal.
 fn may_be_time(json: &str) -> bool {
-    !json.starts_with(['{', '[']) && json.bytes().filter(u8::is_ascii_digit).count() >= TIME_DIGITS_MIN
+    json.bytes().all(|byte| byte.is_ascii_digit() || b"\"+-.:TZ ".contains(&byte))
+        && json.bytes().filter(u8::is_ascii_digit).count() >= TIME_DIGITS_MIN
 }
 
 pub(crate) fn apply_patch(stored: &str, patch: &str) -> String {

@@ -19,6 +19,7 @@ const SECOND: Duration = Duration::from_secs(1);
 thread_local! {
     static LAST_NUMBER: Cell<u64> = const { Cell::new(0) };
     static UNIX_SECONDS: Cell<u64> = const { Cell::new(1_800_000_000) };
+    static COPIES_DEFAULTS: Cell<u32> = const { Cell::new(0) };
     /// The values that steps have passed to the outside.
     static PRINTED: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
@@ -57,6 +58,33 @@ enum PrintJob {
     },
 }
 
+fn one_copy() -> u32 {
+    COPIES_DEFAULTS.set(COPIES_DEFAULTS.get() + 1);
+    1
+}
+
+fn printer_key() -> String {
+    "key_0123456789".to_owned()
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Poster<T> {
+    #[serde(default = "one_copy")]
+    copies: u32,
+    #[serde(default = "printer_key")]
+    key: String,
+    inserts: Option<Vec<T>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Insert {
+    Blank,
+    Coupon {
+        #[serde(default = "next_number")]
+        number: u64,
+    },
+}
+
 async fn print_twice(cx: &mut Flow, text: String) -> Result<(), Terminal> {
     for name in ["original", "copy"] {
         let print = || async {
@@ -82,6 +110,14 @@ impl Kiosk {
     #[handler(eager_steps = true)]
     async fn preview(&self, cx: &mut Flow, job: PrintJob) -> Result<(), Terminal> {
         print_twice(cx, format!("{job:?}")).await
+    }
+
+    async fn print_poster(&self, cx: &mut Flow, poster: Poster<u8>) -> Result<(), Terminal> {
+        print_twice(cx, format!("{poster:?}")).await
+    }
+
+    async fn print_inserts(&self, cx: &mut Flow, poster: Poster<Insert>) -> Result<(), Terminal> {
+        print_twice(cx, format!("{poster:?}")).await
     }
 
     async fn issue_blank(&self, cx: &mut Flow) -> Result<(), Terminal> {
@@ -129,6 +165,24 @@ fn random_default_of_an_argument_is_the_same_in_every_attempt() {
         let printed = only_printed(|| World::new::<Kiosk>(handler, tickets()));
         assert!(["700", "0123456789", "secret"].iter().all(|given| printed.contains(given)), "{printed}");
     }
+}
+
+#[test]
+fn random_default_deep_in_a_plain_type_is_the_same_in_every_attempt() {
+    only_printed(|| World::new::<Kiosk>("print_inserts", json(json!({ "inserts": [{ "Coupon": {} }] }))));
+}
+
+#[test]
+fn plain_argument_with_constant_defaults_is_decoded_once_and_adds_no_entry() {
+    let count_decodings = || {
+        let mut world = World::new::<Kiosk>("print_poster", json(json!({})));
+        assert_eq!(world.run(), Ended::Done);
+        assert!(world.journal.iter().all(|entry| entry.message().code != Code::GATE));
+        COPIES_DEFAULTS.take()
+    };
+    // The first flow also examines the type.
+    count_decodings();
+    assert_eq!(count_decodings(), 1);
 }
 
 #[test]

@@ -78,7 +78,7 @@ impl TypeProof {
     }
 
     /// Returns texts that together contain every variant. An opaque type has none.
-    fn samples(&mut self, shape: &Shape) -> Vec<String> {
+    pub(crate) fn samples(&mut self, shape: &Shape) -> Vec<String> {
         let one = |json: &str| vec![json.to_owned()];
         match shape {
             Shape::Unit => one("null"),

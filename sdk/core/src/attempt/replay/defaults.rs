@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use super::mistakes::FlowMistake;
 use crate::attempt::scope;
 use crate::json::{Recode, recode};
+use crate::random_defaults::constant::has_constant_defaults;
 use crate::random_defaults::{TwoDecodings, UnsettableDefault, apply_patch, try_recode};
 
 /// Largest patch, in bytes. It shares one command with the flow's next entries.
@@ -36,10 +37,14 @@ impl fmt::Display for JournaledValue {
 impl JournaledValue {
     /// Returns `json` with the random defaults of `T`, as the first attempt that needed them has drawn them.
     pub(crate) fn with_defaults<T: Serialize + DeserializeOwned>(self, json: Bytes) -> Bytes {
-        self.patched(json, recode::<T>, type_name::<T>())
+        if !json.contains(&b'{') {
+            return json;
+        }
+        let json = self.with_recorded_patches(json, recode::<T>);
+        if has_constant_defaults::<T>() { json } else { self.with_new_patch(json, recode::<T>, type_name::<T>()) }
     }
 
-    fn patched(self, mut json: Bytes, recode: Recode, rust_type: &'static str) -> Bytes {
+    fn with_recorded_patches(self, mut json: Bytes, recode: Recode) -> Bytes {
         let Some(replay) = scope::current() else { return json };
         // Each deploy may add a member, and with it a patch.
         let recorded = replay.borrow().gate_values(self);
@@ -50,6 +55,11 @@ impl JournaledValue {
                 json = patched.into();
             }
         }
+        json
+    }
+
+    fn with_new_patch(self, mut json: Bytes, recode: Recode, rust_type: &'static str) -> Bytes {
+        let Some(replay) = scope::current() else { return json };
         let Some(decodings) = TwoDecodings::of(&json, recode) else { return json };
         match decodings.patch() {
             Ok(None) => {}
