@@ -116,7 +116,9 @@ fn unlisted_gate(running: &BuildCode, new: &BuildCode, note: &Finding) -> Option
 
 /// Returns the risk of a field that `removed` or `migrate` changes in stored objects.
 fn rewritten(running: Option<&BuildCode>, new: &BuildCode, note: &Finding) -> Option<Finding> {
-    let old_state = running.and_then(|running| running.service(&note.service)).map(|service| &service.state);
+    let old = running.and_then(|running| running.service(&note.service));
+    let old_state = old.map(|service| &service.state);
+    let old_migrates = old.and_then(|service| service.storage.as_ref()).is_some_and(|storage| storage.has_migrate);
     let (kind, message, remedy) = match (note.kind, old_state) {
         (Removed, Some(Shape::Struct { members, .. }))
             if members.iter().all(|it| !it.names.contains(&note.subject)) =>
@@ -124,7 +126,7 @@ fn rewritten(running: Option<&BuildCode>, new: &BuildCode, note: &Finding) -> Op
             return None;
         }
         (Removed, _) => (Rollback, DELETED_FIELD, RETIRE_FIRST),
-        (Migrated, _) if old_state == new.service(&note.service).map(|service| &service.state) => (
+        (Migrated, _) if old_migrates && old_state == new.service(&note.service).map(|service| &service.state) => (
             Unknown,
             "`migrate` rewrites this field; the running build needs the same `migrate` to understand it",
             MIGRATE_AT_ONCE,

@@ -188,15 +188,14 @@ async fn public_index_is_a_note_when_added_and_a_finding_when_changed(world: Wor
 }
 
 #[test]
-fn conversion_in_place_on_a_cluster_fails_for_its_index() {
+fn conversion_in_place_on_a_cluster_fails_for_the_field_and_its_index() {
     Trio::run(Registry::builder().bind::<indexed::Cart>().build(), async |trio| {
         let client = trio.client(0).await;
         client.object::<indexed::Cart>("a").set("Ada".to_owned()).await.unwrap();
         client.count(indexed::Cart::by_owner()).await.unwrap();
         let report = trio.check(0, Registry::builder().bind::<migrated::Cart>().build()).await;
-        let expected = ["misindexed:Cart.index(by_owner)", "rollback:Cart.index(by_owner)"];
+        let expected = ["misindexed:Cart.index(by_owner)", "rollback:Cart.owner", "rollback:Cart.index(by_owner)"];
         assert_eq!(ids(&report.findings), expected);
-        assert!(ids(&report.rollback.risks).contains(&"unknown:Cart.owner"), "{report}");
     });
 }
 
