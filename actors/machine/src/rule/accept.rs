@@ -34,7 +34,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::{away, edit, erasure, letter, mailbox, named_timer, notify, part, start, trace};
+use super::{away, edit, erasure, letter, line, mailbox, named_timer, notify, part, start, trace};
 use crate::txn::Txn;
 
 /// The failure of a second call of a workflow's `run`.
@@ -368,7 +368,7 @@ fn record_with(
     }
 }
 
-/// Returns the refusal for a further invocation of `target`, if its mailbox is full.
+/// Returns the refusal for a further invocation of `target`, if its mailbox or its line of transactions is full.
 pub(crate) fn mailbox_full(txn: &mut Txn<'_>, target: &Target) -> Result<Option<Failure>, ReadError> {
     if let Some(failure) = erasure::hold_full(txn, target)? {
         return Ok(Some(failure));
@@ -377,7 +377,7 @@ pub(crate) fn mailbox_full(txn: &mut Txn<'_>, target: &Target) -> Result<Option<
     let mut state = txn.get::<Objects>(&object)?.unwrap_or_default();
     let limit = txn.quotas.mailbox;
     if state.queued() < limit {
-        return Ok(None);
+        return line::refuse_if_full(txn, target);
     }
     // The mailbox may have filled before an upgrade, or under a higher limit.
     if !state.crowded && txn.has_quotas() {

@@ -5,13 +5,17 @@
 //! | a sent transaction is postponed | it starts a [line](abide_model::transaction::LineRow), or keeps its place |
 //! | another one has run its first part | its record is dropped, and it is parked in the line, outside of the mailbox |
 //! | the oldest member ends | the next members enter the mailbox again |
+//! | the line is [full](refuse_if_full) | further transactions on its objects are refused, as by a full mailbox |
 //!
 //! Members join while they hold their first key, so a line has the order of that mailbox. Transactions with other
 //! objects pass, because one paused customer would otherwise stop all payments of a shop.
 
+use abide_model::command::Target;
+use abide_model::error::MAILBOX_FULL;
 use abide_model::id::InvocationId;
 use abide_model::level;
-use abide_model::table::{Empty, InvocationRow, Invocations, Status, TransactionLines};
+use abide_model::protocol::Failure;
+use abide_model::table::{Counts, Empty, Group, InvocationRow, Invocations, Status, StatusKind, TransactionLines};
 use abide_model::transaction::{LineRow, line_anchor};
 use abide_model::view::ReadError;
 use bytes::Bytes;
@@ -34,6 +38,28 @@ fn anchor_of(row: &InvocationRow) -> Option<InvocationId> {
 pub(crate) fn must_wait(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
     let Some(anchor) = anchor_of(row) else { return Ok(false) };
     Ok(txn.get::<TransactionLines>(&anchor)?.is_some_and(|ends| ends.next != link_to(id)))
+}
+
+/// Returns the refusal for a transaction with a line, if its first handler and key have `mailbox_max` pending
+/// invocations. All their lines share this limit, but transactions without a line still pass.
+#[inline]
+pub(super) fn refuse_if_full(txn: &Txn<'_>, first: &Target) -> Result<Option<Failure>, ReadError> {
+    if first.part.is_none() || txn.get::<TransactionLines>(&line_anchor(first))?.is_none() {
+        return Ok(None);
+    }
+    let pending = Group {
+        status: StatusKind::Queued,
+        service: first.service.clone(),
+        handler: first.handler.clone(),
+        code: 0,
+        detail: first.key.clone().unwrap_or_default(),
+    };
+    let limit = txn.quotas.mailbox;
+    if txn.get::<Counts>(&pending)?.is_none_or(|row| row.count < limit) {
+        return Ok(None);
+    }
+    let text = format!("too many transactions wait for an earlier one on the same objects ({limit}); retry later");
+    Ok(Some(Failure::new(u32::from(MAILBOX_FULL.0), text)))
 }
 
 pub(super) fn on_postponed(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {

@@ -63,3 +63,14 @@ fn erasure_of_either_key_removes_the_whole_line() {
         assert_eq!(pair.count::<Invocations>() + pair.count::<TransactionLines>() + pair.count::<ActiveErasures>(), 0);
     }
 }
+
+#[test]
+fn full_line_refuses_only_transactions_on_its_objects() {
+    let [a, b] = keys();
+    for (limit, later, refusal) in [(3, b, Some(430)), (4, b, None), (3, "other", None)] {
+        let mut pair = postponed_at(LEVEL_15);
+        pair.of(a).machine.set_quotas(Quotas { mailbox: limit, ..Quotas::IMPLIED });
+        let further = Invoke { id: bytes(id_on(a, 6)), ..sent_transaction([a, later]) };
+        assert_eq!(refused_with(&pair.of(a).apply_request(1, invoked(further))), refusal);
+    }
+}
