@@ -310,6 +310,8 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'abide_invocations{job="abide", status="backing-off"}', values: 0x9 1x4 0 1x70}
+      - {series: 'abide_invocations{job="waiting", status="backing-off"}', values: 2x90}
+      - {series: 'abide_transactions_postponed{job="waiting"}', values: 2x90}
     alert_rule_test:
       - {alertname: AbideInvocationsRetrying, eval_time: 24m, exp_alerts: []}
       - alertname: AbideInvocationsRetrying

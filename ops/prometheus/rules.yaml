@@ -11,6 +11,11 @@ groups:
         expr: histogram_quantile(0.99, sum by (job, service, handler, le) (rate(abide_ingress_request_seconds_bucket[5m])))
       - record: job_status:abide_invocations:sum
         expr: sum by (job, status) (abide_invocations)
+      # Earlier releases do not count postponed transactions.
+      - record: job_status:abide_invocations_failing:sum
+        expr: |-
+          job_status:abide_invocations:sum{status="backing-off"} - on (job) group_left () sum by (job) (abide_transactions_postponed)
+          or job_status:abide_invocations:sum{status="backing-off"}
       - record: job_partition:abide_spare_voters:max
         expr: max by (job, partition) (abide_partition_voters_reachable - floor((abide_partition_voters > 1) / 2) - 1)
       - record: job:abide_snapshot_interval_seconds:max
@@ -194,7 +199,7 @@ groups:
           runbook: ops/manual/src/operate/alerts.md#abideinvocationspaused
 
       - alert: AbideInvocationsRetrying
-        expr: max_over_time(job_status:abide_invocations:sum{status="backing-off"}[2m]) > 0
+        expr: max_over_time(job_status:abide_invocations_failing:sum[2m]) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

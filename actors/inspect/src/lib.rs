@@ -63,7 +63,8 @@ pub use state::{KeyCursor, ObjectState, keys, object_state};
 pub use stranded::{StoredObjects, live_schedules, unknown_objects};
 pub use tally::{Affected, Cause, Tally};
 pub use transaction::{
-    AwaitedRequest, UnappliedPart, UndecidedTurn, awaited_request, prepared_turns, transaction_of, unapplied_parts,
+    AwaitedRequest, UnappliedPart, UndecidedTurn, awaited_request, is_postponed, prepared_turns, transaction_of,
+    unapplied_parts,
 };
 pub use usage::UsageScan;
 pub use value::{content, failure};

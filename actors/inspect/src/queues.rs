@@ -3,7 +3,7 @@
 use abide_api::Time;
 use abide_model::command::Priority;
 use abide_model::id::{InvocationId, Millis, ObjectId};
-use abide_model::table::{Group, Invocations, MailboxPosition, Objects, Status, StatusKind};
+use abide_model::table::{Counts, Group, Invocations, MailboxPosition, Objects, Status, StatusKind, TransactionLines};
 use abide_model::view::{RawView, ReadError, View};
 
 use crate::invocation::time;
@@ -58,7 +58,18 @@ pub fn held_keys(view: &dyn RawView, queues: Vec<(ObjectId, u64)>) -> Result<Vec
 /// [`ReadError`] when the view cannot be read.
 pub fn pending_since(view: &dyn RawView, group: &Group) -> Result<Option<Millis>, ReadError> {
     let object = ObjectId { service: group.service.clone(), key: group.detail.clone() };
-    let Some(mailbox) = view.get::<Objects>(&object)?.filter(|mailbox| mailbox.queued() > 0) else { return Ok(None) };
+    let mailbox = view.get::<Objects>(&object)?.unwrap_or_default();
+    let pending = view.get::<Counts>(group)?.map_or(0, |row| row.count);
+    // Parked transactions wait outside of the mailbox, so its heads would hide their age.
+    if pending > mailbox.queued()
+        && let Some(oldest) = oldest(view, group)?
+        && view.get::<TransactionLines>(&oldest.invocation)?.is_some()
+    {
+        return Ok(Some(oldest.at));
+    }
+    if mailbox.queued() == 0 {
+        return Ok(None);
+    }
     let mut heads = Vec::new();
     for class in Priority::ORDER {
         let lane = mailbox.lane(class);

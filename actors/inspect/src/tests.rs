@@ -12,8 +12,10 @@ use abide_model::table::{
     Applied, AppliedRow, Awaiting, CompletionRow, Completions, CountRow, Counts, Empty, Fields, FieldsPlace, Group,
     InvocationRow, Invocations, JournalRow, Journals, Lane, Lanes, LetterRow, Letters, Listing, Listings, MailboxRow,
     Mailboxes, ObjectRow, Objects, StateRow, States, Status as StoredStatus, TimerKey, TimerKind, Timers,
+    TransactionLines,
 };
 use abide_model::testing::MemoryView;
+use abide_model::transaction::LineRow;
 use bytes::Bytes;
 
 use super::*;
@@ -528,4 +530,14 @@ fn missing_code_is_reported_as_cause() {
     rows.put::<Invocations>(&id(1), &InvocationRow { last_failure: failure(500), ..failed });
     let Cause::Retry { at, failures: 3, failure: Some(_) } = cause(&rows, 1, None).link.cause else { panic!() };
     assert_eq!(at, Time(Millis(7_000)));
+}
+
+#[test]
+fn parked_transaction_has_an_age_although_its_mailbox_is_empty() {
+    let parked = InvocationRow { modified_at: 7, ..row(StoredStatus::Queued(Empty {}), 1) };
+    let mut rows = MemoryView::default();
+    rows.put::<Invocations>(&id(1), &parked);
+    rows.put::<TransactionLines>(&id(1), &LineRow { is_parked: true, ..LineRow::default() });
+    let group = Listing::of(id(1), &parked).group;
+    assert_eq!(pending_since(&listed(rows), &group).unwrap(), Some(Millis(7)));
 }

@@ -6,11 +6,12 @@ use abide_api::{Cause, Content, PartSummary, TransactionSummary};
 use abide_model::command::{Invoke, Target};
 use abide_model::error::{HANDLER_HELD, INDEX_NOT_READY, KEY_BUSY, VALUE_TAKEN};
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionKey};
-use abide_model::table::{InvocationRow, Invocations, Objects, Prepared, Status, Table, TransactionLines};
+use abide_model::table::{Group, InvocationRow, Invocations, Objects, Prepared, Status, Table, TransactionLines};
 use abide_model::transaction::{DEADLOCK_NOTE, PartAddress, line_anchor};
 use abide_model::view::{RawView, ReadError, RowKey, View};
 
 use crate::invocation::{name, time};
+use crate::tally::oldest;
 use crate::value::content;
 use crate::{Budget, key_after, visit};
 
@@ -46,6 +47,15 @@ pub(crate) fn passing_obstacle(row: &InvocationRow) -> Option<&str> {
     let failure = row.last_failure.as_ref().filter(|_| is_postponed)?;
     let is_passing = [KEY_BUSY, HANDLER_HELD, INDEX_NOT_READY, VALUE_TAKEN].contains(&failure.stable_code()?);
     (is_passing && !failure.message.ends_with(DEADLOCK_NOTE)).then_some(&failure.message)
+}
+
+/// Returns whether the invocations of `group` are transactions that back off although nothing is broken.
+///
+/// # Errors
+/// [`ReadError`] when the view cannot be read.
+pub fn is_postponed(view: &dyn RawView, group: &Group) -> Result<bool, ReadError> {
+    let Some(oldest) = oldest(view, group)? else { return Ok(false) };
+    Ok(view.get::<Invocations>(&oldest.invocation)?.as_ref().and_then(passing_obstacle).is_some())
 }
 
 /// Returns the oldest member of the line in which the transaction `id` is parked.

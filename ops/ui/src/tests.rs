@@ -246,3 +246,13 @@ async fn commands_with_user_text_are_quoted_for_the_shell() {
     let object = page(&ui().0, &object.to_string()).await.2;
     assert!(object.contains("abide state get -- A '-k; x'</code>"), "{object}");
 }
+
+#[test]
+fn postponed_transaction_is_not_labelled_as_failing() {
+    use abide_api::{Cause, Status, Why, WhyLink};
+    let mut invocation = Invocation { status: Status::BackingOff, ..Invocation::default() };
+    assert!(widget::status(&invocation).0.contains("Failing"));
+    let cause = Cause::Key { holder: None, ahead: 1 };
+    invocation.why = Some(Why::new(vec![WhyLink { cause, ..WhyLink::default() }]));
+    assert!(widget::status(&invocation).0.contains("Retrying"));
+}

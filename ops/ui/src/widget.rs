@@ -8,7 +8,7 @@ pub(crate) mod millis;
 pub(crate) mod transaction;
 pub(crate) mod value;
 
-use abide_api::{Finish, Invocation, Status};
+use abide_api::{Cause, Finish, Invocation, Status};
 use maud::{Markup, Render, html};
 
 use crate::address::Address;
@@ -68,12 +68,19 @@ pub(crate) fn badge(tone: &str, label: &str) -> Markup {
     html! { span class={ "badge " (tone) } { (label) } }
 }
 
+/// Returns whether a transaction backs off although nothing is broken.
+pub(crate) fn is_postponed(invocation: &Invocation) -> bool {
+    let wait = invocation.why.as_ref().and_then(|why| why.links.first());
+    invocation.status == Status::BackingOff && wait.is_some_and(|wait| matches!(wait.cause, Cause::Key { .. }))
+}
+
 /// Renders a status under a name that filters accept.
 pub(crate) fn status(invocation: &Invocation) -> Markup {
     match invocation.status {
         Status::Completed if invocation.completion_result == Some(Finish::Failure) => badge("bad", "Failed"),
         Status::Completed => badge("good", "Succeeded"),
         Status::Running => badge("busy", "Running"),
+        Status::BackingOff if is_postponed(invocation) => badge("", "Retrying"),
         Status::BackingOff => badge("warn", "Failing"),
         Status::Paused => badge("bad", "Paused"),
         Status::Pending => badge("", "Queued"),

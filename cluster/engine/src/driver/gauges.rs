@@ -3,6 +3,7 @@
 mod counts;
 mod pending;
 mod permits;
+mod postponed;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -26,6 +27,7 @@ use crate::metrics::DriverMetrics;
 use counts::InvocationCounts;
 use pending::OldestPending;
 use permits::PermitCounts;
+use postponed::PostponedCount;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two warnings of the same severity for one partition.
@@ -34,12 +36,19 @@ const TIMERS_COUNTED_MAX: u64 = 1_000;
 
 pub(super) struct Gauges {
     refresh: Periodic,
-    invocations: BTreeMap<PartitionId, (InvocationCounts, OldestPending)>,
+    invocations: BTreeMap<PartitionId, InvocationScans>,
     permits: BTreeMap<PartitionId, PermitCounts>,
     /// The time of the last warning, by partition and by whether the mailbox was full.
     mailbox_warnings: BTreeMap<(PartitionId, bool), Instant>,
     cluster: Cluster,
     metrics: Arc<DriverMetrics>,
+}
+
+#[derive(Default)]
+struct InvocationScans {
+    counts: InvocationCounts,
+    pending: OldestPending,
+    postponed: PostponedCount,
 }
 
 impl Gauges {
@@ -83,7 +92,7 @@ impl Gauges {
             self.metrics.set_letters(id, letters.count, letters.dropped);
             let erasures = abide_inspect::unfinished_erasures(view).unwrap_or_default();
             self.metrics.set_erasures(id, erasures.len() as u64);
-            let (counts, pending) = self.invocations.entry(id).or_default();
+            let InvocationScans { counts, pending, postponed } = self.invocations.entry(id).or_default();
             if stats.leading {
                 counts.refresh(view);
             } else {
@@ -93,6 +102,8 @@ impl Gauges {
             let has_pending = totals.get(&StatusKind::Queued).is_some_and(|count| *count > 0);
             let since = if has_pending { pending.refresh(view) } else { None };
             self.metrics.set_pending_age(id, since.map_or(0, |since| clock::now().0.saturating_sub(since.0) / 1_000));
+            let has_retries = totals.get(&StatusKind::BackingOff).is_some_and(|count| *count > 0);
+            self.metrics.set_postponed(id, if has_retries { postponed.refresh(view).unwrap_or_default() } else { 0 });
             self.metrics.set_invocations(id, &totals);
         }
     }

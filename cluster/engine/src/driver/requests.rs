@@ -8,12 +8,13 @@ mod query;
 mod waiters;
 
 use abide_host::{Completion, DirectCall, HostEvent, HostRequest, Job, Refusal, Responder};
-use abide_model::command::{Command, Form, Invoke, Outcome, Target};
+use abide_model::command::{Command, Form, Invoke, Outcome, OutcomeKind, Target};
 use abide_model::effect::{Answer, Origin};
 use abide_model::erasure::erased;
 use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use abide_model::protocol::sharing::HeaderRead;
 use abide_model::table::{Completions, ErasedRequests, Invocations, Table as _};
+use abide_model::transaction::Obstacle;
 use abide_model::view::{RawView as _, View as _};
 
 use super::attempts::Attempts;
@@ -384,7 +385,7 @@ impl Requests {
         replicas: &Replicas,
     ) {
         // An answer from a stored result is not another execution.
-        if completion.expires_at.is_none() {
+        if completion.expires_at.is_none() && !is_obstructed_part(target, &completion.outcome) {
             self.count_completion(target, &completion.outcome, |recent| {
                 // An edit runs no handler.
                 if target.form() != Form::Edit {
@@ -517,4 +518,11 @@ fn is_active(partition: PartitionId, id: InvocationId, replicas: &Replicas) -> R
 /// Combines the term with a counter, so that the id is unique among all leaders.
 fn activation_id(term: Option<u64>, counter: u64) -> ActivationId {
     ActivationId((term.unwrap_or(0) << ACTIVATION_COUNTER_BITS) | counter)
+}
+
+/// Returns whether a later part only reports an obstacle. Its transaction tries again, or its first part fails.
+#[inline]
+fn is_obstructed_part(target: &Target, outcome: &Outcome) -> bool {
+    let Some(OutcomeKind::Failure(failure)) = &outcome.kind else { return false };
+    target.part.is_some() && Obstacle::take(&mut failure.clone()).is_some()
 }

@@ -57,6 +57,7 @@ struct PartitionMetrics {
     log_entries: Gauge,
     follower_lag: Gauge,
     pending_age: Gauge,
+    postponed: Gauge,
 }
 
 impl DriverMetrics {
@@ -82,6 +83,7 @@ impl DriverMetrics {
                 term: gauge!("abide_partition_term", "partition" => partition.clone()),
                 log_entries: gauge!("abide_log_entries", "partition" => partition.clone()),
                 pending_age: gauge!("abide_pending_oldest_age_seconds", "partition" => partition.clone()),
+                postponed: gauge!("abide_transactions_postponed", "partition" => partition.clone()),
                 follower_lag: gauge!("abide_follower_lag_entries", "partition" => partition),
             }
         };
@@ -181,6 +183,7 @@ impl DriverMetrics {
         self.set_replica(partition, &Stats { first: 1, ..Stats::default() });
         self.set_follower_lag(partition, 0);
         self.set_pending_age(partition, 0);
+        self.set_postponed(partition, 0);
         self.set_timers_due(partition, 0);
         self.set_letters(partition, 0, 0);
         self.set_erasures(partition, 0);
@@ -193,6 +196,10 @@ impl DriverMetrics {
 
     pub fn set_pending_age(&self, partition: PartitionId, seconds: u64) {
         self.set(partition, |metrics| &metrics.pending_age, seconds);
+    }
+
+    pub fn set_postponed(&self, partition: PartitionId, transactions: u64) {
+        self.set(partition, |metrics| &metrics.postponed, transactions);
     }
 
     pub fn diverged(&self, partition: PartitionId) {

@@ -132,6 +132,7 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_flow_seconds", Gauge, &["service", "handler", "part"], "seconds", "Cumulative time of flows from acceptance to completion, by activity. Each node samples at most 50 flows per second, so compare the parts, not the sums."),
     doc("abide_invocations", Gauge, &["partition", "status"], "invocations", "Unfinished invocations and retained `failed` ones, where this node leads. A count lags by one second per 256 keys with waiting invocations. Alarm: any `paused` invocation, because it needs an operator."),
 
+    doc("abide_transactions_postponed", Gauge, PARTITION, "invocations", "The `backing-off` invocations that are transactions and only wait for a key, a hold or a unique value, where this node leads."),
     doc("abide_pending_oldest_age_seconds", Gauge, PARTITION, "seconds", "Time for which the oldest pending invocation has waited for its key, where this node leads. The search inspects 64 queues per second."),
     doc("abide_attempts_lent_total", Counter, &[], "attempts", "Flow attempts that this leader delegated to a node that has their code."),
     doc("abide_attempts_borrowed", Gauge, &[], "attempts", "Attempts that run here for other leaders."),

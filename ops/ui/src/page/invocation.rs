@@ -32,7 +32,7 @@ pub(super) async fn page(visit: &Visit, id: &str) -> Result<PageContent, ApiErro
                 (situation(visit, &found))
                 (transaction::card(found.transaction.as_deref()))
                 (widget::or_error(lines, |lines| timeline::card(&found, &lines)))
-                (attempts(&found))
+                @if !widget::is_postponed(&found) { (attempts(&found)) }
             }
             div { (details::payloads(visit, &found)) (details) }
         }

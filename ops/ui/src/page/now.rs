@@ -4,7 +4,7 @@ pub(super) mod activity;
 mod problems;
 mod welcome;
 
-use abide_api::{Cluster, History, NodeState, Now, Status};
+use abide_api::{Cluster, History, NodeState, Now, Status, TroubleKind};
 use maud::{Markup, html};
 
 use super::PageContent;
@@ -58,6 +58,14 @@ fn covered(history: &History) -> (u64, u64) {
     (ended, text::ms_between(history.from, history.until).saturating_sub(skipped * history.slot_ms).max(1))
 }
 
+/// Postponed transactions share the status of failing invocations, but they cause no trouble.
+fn are_retries_postponements(now: &Now) -> bool {
+    let has_retries = now.counts().get(&Status::BackingOff).is_some_and(|count| *count > 0);
+    let has_failures =
+        now.troubles.iter().any(|trouble| matches!(trouble.kind, TroubleKind::Failing | TroubleKind::Version));
+    has_retries && !has_failures && now.problems_omitted == 0
+}
+
 fn numbers(now: &Now, history: Option<&History>) -> Markup {
     let counts = now.counts();
     let tile = |icon: icon::Icon, label: &str, tone: &str, statuses: &[Status], about: &str| {
@@ -72,7 +80,11 @@ fn numbers(now: &Now, history: Option<&History>) -> Markup {
     };
     html! {
         div class="numbers" {
-            (tile(icon::RETRY, "Failing", "warn", &[Status::BackingOff], "Retried automatically"))
+            @if are_retries_postponements(now) {
+                (tile(icon::RETRY, "Retrying", "", &[Status::BackingOff], "Transactions that wait"))
+            } @else {
+                (tile(icon::RETRY, "Failing", "warn", &[Status::BackingOff], "Retried automatically"))
+            }
             (tile(icon::PAUSE, "Paused", "bad", &[Status::Paused], "Until you resume them"))
             (tile(icon::CLOCK, "Waiting", "", WAITING, "For a key, a time or an event"))
             a href=(Address::list("status=completed")) {
