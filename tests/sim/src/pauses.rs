@@ -12,7 +12,8 @@ use tokio::time::sleep;
 
 use crate::app;
 use crate::app::basket::Build;
-use crate::app::scripts::any_key;
+use crate::app::scripts::{any_key, key_in_quarter};
+use crate::app::wallet::WALLETS;
 use crate::monitor::Monitor;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
@@ -110,6 +111,9 @@ impl PausingOperator<'_> {
     }
 
     fn any_scope(&self, registry: &Registry, rng: &mut Rng) -> HoldScope {
+        if self.scenario.transactions.is_some_and(|load| load.pauses_last_wallet) {
+            return HoldScope { service: "Wallet".into(), key: key_in_quarter(WALLETS - 1), ..HoldScope::default() };
+        }
         let busy = if rng.chance(4_000) { self.any_busy_handler(rng) } else { None };
         let exact = busy.unwrap_or_else(|| any_handler(registry, rng));
         match rng.below(10) {

@@ -39,6 +39,8 @@ pub(crate) struct TransactionLoad {
     activities: &'static [WalletActivity],
     /// Whether the check of strict serializability is the only one that judges the clients' history.
     checks_only_serializability: bool,
+    /// Whether the operator pauses only the last wallet, so that later parts are held.
+    pub(crate) pauses_last_wallet: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -48,6 +50,9 @@ enum WalletActivity {
     Enrol,
     /// A client or a turn sends a transfer.
     Dispatch,
+    /// One object sends transactions on the same wallets, which must keep their order.
+    #[cfg_attr(not(test), expect(dead_code, reason = "a redrive in the random mixes would change the order"))]
+    DispatchInOrder,
     /// An exclusive flow awaits a transfer.
     Arrange,
     /// A turn outside of transactions.
@@ -69,7 +74,7 @@ enum WalletActivity {
 
 impl TransactionLoad {
     fn of(activities: &'static [WalletActivity]) -> Self {
-        Self { activities, checks_only_serializability: false }
+        Self { activities, checks_only_serializability: false, pauses_last_wallet: false }
     }
 
     pub(crate) fn draw(seed: u64) -> Option<Self> {
@@ -104,6 +109,7 @@ impl TransactionLoad {
             history.check_single_reads()?;
         }
         serial::check_order(&history.operations, &ledgers)?;
+        history.check_send_order(&ledgers[0].postings)?;
         settled::check_tables(views)
     }
 }
@@ -135,6 +141,7 @@ impl WalletClients<'_> {
         let rng = &mut Rng::stream(seed, "activity");
         sleep(rng.millis(0, BURST_MS)).await;
         match activity {
+            WalletActivity::DispatchInOrder => self.dispatch_in_order(rng).await,
             WalletActivity::Transfer => self.transfer(None, rng).await,
             WalletActivity::Enrol => self.transfer(Some(self.any_member_part(rng)), rng).await,
             WalletActivity::Dispatch => self.dispatch(rng).await,
@@ -157,9 +164,64 @@ impl WalletClients<'_> {
 
 #[cfg(test)]
 mod tests {
+    use abide::testing::cluster::ClusterPlan;
+    use abide_api::ProblemKind;
+    use abide_model::hold::HoldScope;
+
     use super::*;
+    use crate::app::scripts::key_in_quarter;
+    use crate::app::wallet::{Wallet, WalletPosting};
     use crate::run::play;
     use crate::violation::Invariant;
+    use crate::workload::request;
+
+    #[test]
+    fn sends_behind_a_paused_wallet_raise_no_failure_rate() {
+        let plan = ClusterPlan::new(abide::Registry::builder().bind::<Wallet>().build(), 1);
+        let now = SimulatedCluster::run(plan, async |cluster| {
+            let place = cluster.add(Duration::ZERO);
+            sleep(Duration::from_secs(5)).await;
+            let observed = cluster.with_engine(place, |engine| async move {
+                let scope = HoldScope { service: "Wallet".into(), key: key_in_quarter(3), ..HoldScope::default() };
+                engine.holds().pause(scope, String::new()).await.unwrap();
+                for wallets in [[0, 1, 3], [0, 2, 3], [1, 2, 3]] {
+                    let postings = wallets.map(|wallet| WalletPosting { wallet, ..WalletPosting::default() });
+                    engine.send(request("Wallet", Some(key_in_quarter(0)), "dispatch", &postings)).await.unwrap();
+                }
+                sleep(Duration::from_secs(30)).await;
+                engine.overview().now().await
+            });
+            observed.await.unwrap()
+        });
+        let has = |kind: ProblemKind| now.problems.iter().any(|problem| problem.kind == kind);
+        assert!(has(ProblemKind::Held) && !has(ProblemKind::FailureRate), "{now:?}");
+    }
+
+    #[test]
+    fn sends_behind_a_paused_wallet_keep_their_order_through_failovers() {
+        use WalletActivity::{Arrange, DispatchInOrder, Interrupt, Transfer};
+        let load =
+            TransactionLoad::of(&[DispatchInOrder, DispatchInOrder, DispatchInOrder, Transfer, Arrange, Interrupt]);
+        let mut counts = crate::EventCounts::default();
+        for seed in 0..2 {
+            let mut scenario = Scenario::aim(seed, Canary::SplitSums);
+            scenario.transactions = Some(TransactionLoad { pauses_last_wallet: true, ..load });
+            scenario.pauses_handlers = true;
+            scenario.backs_up = true;
+            scenario.node_count = 3;
+            scenario.think_ms = 200;
+            scenario.storm_ms = 10_000;
+            scenario.calm_ms = 120_000;
+            scenario.kill = 4_000;
+            scenario.transfer = 5_000;
+            let report = play(scenario);
+            assert!(report.violation.is_none(), "{report:?}");
+            counts.merge(&report.counts);
+        }
+        for event in ["held parts", "parked transactions", "crashes", "restored cuts"] {
+            assert!(counts.get(event) > 0, "no seed reached {event}: {counts}");
+        }
+    }
 
     #[test]
     fn serializability_check_alone_rejects_broken_isolation() {

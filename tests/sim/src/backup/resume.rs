@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use abide::testing::cluster::hooks::ClusterHooks;
 use abide::testing::cluster::{ClusterPlan, SimulatedCluster, now};
-use abide_engine::engine::Order;
+use abide_engine::engine::{Deployment, Order};
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::table::{Invocations, Prepared, Table as _};
+use abide_model::table::{Invocations, Prepared, Status, Table as _};
 use abide_model::view::RawView;
 use abide_partition::Partition;
 use abide_restore::{FillOrder, fill};
@@ -39,7 +39,7 @@ struct RestoredMachine {
     /// The result of the last check. `None` requests another.
     verdict: Option<Check>,
     /// The transactions that wait for an operator, as of that check.
-    outdated: Vec<InvocationId>,
+    orders: Vec<(InvocationId, Order)>,
 }
 
 impl RestoredNodeHooks {
@@ -50,17 +50,22 @@ impl RestoredNodeHooks {
 
 impl ClusterHooks for RestoredNodeHooks {
     fn crash(&self, _: usize, log: &mut MemLog, state: &MemState) {
-        *self.lock() = RestoredMachine { log: log.clone(), state: state.clone(), verdict: None, outdated: Vec::new() };
+        *self.lock() = RestoredMachine { log: log.clone(), state: state.clone(), verdict: None, orders: Vec::new() };
     }
 
     fn after_pass(&self, _: usize, _: &MemLog, replicas: &[(PartitionId, &Partition)]) {
-        let RestoredMachine { verdict, outdated, .. } = &mut *self.lock();
+        let RestoredMachine { verdict, orders, .. } = &mut *self.lock();
         verdict.get_or_insert_with(|| {
             let partitions = replicas.iter().filter(|(id, _)| *id != PartitionId::META);
             let views: Vec<_> = partitions.map(|(_, partition)| partition.view() as &dyn RawView).collect();
             for view in &views {
                 for (id, row) in all::<Invocations>(*view)? {
-                    outdated.extend(row.last_failure.as_ref().is_some_and(is_outdated_part).then_some(id));
+                    let is_part = row.target.is_some_and(|target| target.part.is_some());
+                    if row.last_failure.as_ref().is_some_and(is_outdated_part) {
+                        orders.push((id, Order::Cancel));
+                    } else if is_part && matches!(row.status, Some(Status::Paused(_))) {
+                        orders.push((id, Order::Resume { deployment: Deployment::Keep }));
+                    }
                 }
             }
             settled::check_tables(&views)
@@ -92,11 +97,10 @@ pub(super) fn run_busiest_cut(scenario: Scenario, captures: &[Capture], counts: 
         cluster.start(place);
         let deadline = Instant::now() + Duration::from_millis(scenario.calm_ms);
         loop {
-            let outdated = std::mem::take(&mut hooks.lock().outdated);
-            for id in outdated {
+            let orders = std::mem::take(&mut hooks.lock().orders);
+            for (id, order) in orders {
                 // The next check finds the transaction again if this order fails.
-                let _ =
-                    cluster.with_engine(place, |engine| async move { engine.control(id, Order::Cancel).await }).await;
+                let _ = cluster.with_engine(place, |engine| async move { engine.control(id, order).await }).await;
             }
             sleep(POLL_INTERVAL).await;
             let verdict = hooks.lock().verdict.take().unwrap_or_else(|| Err(stopped("the node does not run")));

@@ -1,5 +1,7 @@
 //! The transactions, turns and reads of wallets, as their clients observe them.
 
+use std::collections::BTreeMap;
+
 use crate::app::wallet::{WALLETS, WalletPosting, WalletView};
 use crate::violation::{Check, Invariant, check};
 
@@ -7,6 +9,8 @@ use crate::violation::{Check, Invariant, check};
 pub(crate) struct WalletHistory {
     /// In the order of their starts. The index is the number of the operation.
     pub(super) operations: Vec<WalletOperation>,
+    /// For each send that must keep its order, the first operation that started after its acceptance.
+    ordered_sends: BTreeMap<usize, usize>,
 }
 
 #[derive(Clone, Debug)]
@@ -91,6 +95,22 @@ impl WalletHistory {
             self.operations[number].first_later = self.operations.len();
             self.operations[number].outcome = outcome;
         }
+    }
+
+    pub(super) fn accept_in_order(&mut self, number: usize) {
+        self.ordered_sends.insert(number, self.operations.len());
+    }
+
+    /// Checks that no ordered send overtook one that was accepted before its start.
+    pub(super) fn check_send_order(&self, postings: &[usize]) -> Check {
+        let mut newest = 0;
+        for (&number, &first_later) in postings.iter().filter_map(|number| self.ordered_sends.get_key_value(number)) {
+            check(newest < first_later, Invariant::I41Serializable, || {
+                format!("send {newest} overtook send {number}")
+            })?;
+            newest = newest.max(number);
+        }
+        Ok(())
     }
 
     /// Checks that every transaction over all wallets found the opening total.

@@ -58,12 +58,26 @@ impl WalletClients<'_> {
             let execute_at = rng.chance(3_000).then(|| now().plus(rng.range(1, 500)));
             InvokeRequest { execute_at, ..transaction_of(accesses.iter().map(request_of).chain(member)) }
         };
+        self.send(request, rng).await;
+    }
+
+    pub(super) async fn dispatch_in_order(&self, rng: &mut Rng) {
+        let mut accesses =
+            [0, WALLETS - 1].map(|wallet| WalletAccess::Write(WalletPosting { wallet, ..WalletPosting::default() }));
+        let number = self.begin(&mut accesses);
+        if self.send(request("Wallet", Some(key_in_quarter(1)), "dispatch", &postings(&accesses)), rng).await {
+            self.monitor.lock().wallets.accept_in_order(number);
+        }
+    }
+
+    /// Returns whether the client saw the acceptance.
+    async fn send(&self, request: InvokeRequest, rng: &mut Rng) -> bool {
         let place = rng.index(self.cluster.len());
         let sent = self.cluster.with_engine(place, |engine| async move { engine.send(request).await });
-        if let Ok(Ok(accepted)) = sent.await {
-            self.monitor.count("sent transfers");
-            self.monitor.check(|seen| seen.history.model.check_accepted(accepted.invocation));
-        }
+        let Ok(Ok(accepted)) = sent.await else { return false };
+        self.monitor.count("sent transfers");
+        self.monitor.check(|seen| seen.history.model.check_accepted(accepted.invocation));
+        true
     }
 
     pub(super) async fn arrange(&self, rng: &mut Rng) {

@@ -7,6 +7,7 @@ use abide_model::id::{ObjectId, PartitionId, PartitionKey};
 use abide_model::index::claim::UniqueValue;
 use abide_model::table::{
     self, ActiveErasures, Claims, IndexDefinitions, Invocations, LaterParts, Objects, Outbox, Prepared,
+    TransactionLines,
 };
 use abide_model::view::{RawView, View as _};
 use bytes::Bytes;
@@ -37,6 +38,7 @@ fn check_idle(view: &dyn RawView) -> Check {
         ("prepared turns", all::<Prepared>(view)?.len()),
         ("lists of later parts", all::<LaterParts>(view)?.len()),
         ("objects that hold reads", all::<Objects>(view)?.iter().filter(|(_, row)| row.holds_reads).count()),
+        ("rows of lines", all::<TransactionLines>(view)?.len()),
         ("erasures", all::<ActiveErasures>(view)?.len()),
         ("messages", all::<Outbox>(view)?.len()),
     ];
