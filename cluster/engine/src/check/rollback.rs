@@ -22,7 +22,8 @@ const DELETED_FIELD: &str =
     "the new build deletes this field, so the running build cannot serve an object that the new one has written";
 const RETIRE_FIRST: &str = "to remove a field, take it out of the struct one release before its data; or \
     accept this risk if the cluster has level 14 and these objects may wait for the new build";
-const COMPARE_TYPES: &str = "compare the two types yourself, and accept this risk if they have the same JSON";
+const COMPARE_TYPES: &str = "compare the two types yourself, and accept this risk if they have the same JSON; a \
+    difference can also lose data during a rolling deploy";
 const KEEP_NAME: &str = "if it was renamed, keep the stored name with serde's `rename`; otherwise accept this risk";
 const ADD_GATE: &str = "put the change behind a gate, `if cx.changed(\"name\")`, or raise `version` and keep the old \
     handler; accept this risk if no such flow runs during the deploy";

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use abide::Registry;
-use abide::testing::CheckReport;
+use abide::testing::{CheckReport, FindingKind};
 use abide_node::engine::{Deployment, Order};
 use fastrand::Rng;
 use futures_util::future::join_all;
@@ -55,6 +55,10 @@ fn passes(report: &CheckReport, name: &str) -> bool {
         }
     }
     own.is_safe()
+}
+
+fn has_unknown_risk(report: &CheckReport, name: &str) -> bool {
+    report.rollback.risks.iter().any(|risk| risk.service == name && risk.kind == FindingKind::Unknown)
 }
 
 struct RandomDeploy {
@@ -160,7 +164,10 @@ fn random_deploys_after_a_passed_check_show_the_values_of_the_model() {
             let report = deploy.run().await;
             for client in deploy.clients {
                 let name = client.pair.name;
-                let has_passed = passes(&report, name);
+                let has_passed = match client.pair.class {
+                    ChangeClass::Opaque => !has_unknown_risk(&report, name),
+                    _ => passes(&report, name),
+                };
                 if client.pair.class == ChangeClass::Ordinary && !has_passed {
                     let findings: Vec<_> = report.findings.iter().filter(|finding| finding.service == name).collect();
                     faults.push(format!("seed {seed}, {name}: the check fails with {findings:?}"));

@@ -50,7 +50,7 @@ impl PairClient {
         match self.pair.class {
             ChangeClass::Ordinary => self.objects.iter().any(ExpectedSums::has_calls_of_both_builds),
             ChangeClass::Guarded => self.was_refused,
-            ChangeClass::Harmful => self.fault.is_some(),
+            ChangeClass::Harmful | ChangeClass::Opaque => self.fault.is_some(),
         }
     }
 

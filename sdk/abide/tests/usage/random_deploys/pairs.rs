@@ -20,6 +20,8 @@ pub(super) enum ChangeClass {
     Guarded,
     /// Some runs show a wrong value or an error, so the check must fail before them.
     Harmful,
+    /// Harmful, but serde hides the change from the check, which must report an unknown risk.
+    Opaque,
 }
 
 pub(super) struct BuildPair {
@@ -108,7 +110,7 @@ pairs! {
     Harmful "MigratedInPlace": { total: u64 } => (migrate = to_cents_in_place) { total: InCents }
     Harmful "AliasedMember": { line: PlainLine } => () { line: AliasedLine }
     Harmful "AddedMemberOfOption": { line: Option<PlainLine> } => () { line: Option<NotedLine> }
-    Harmful "AddedBufferedMember": { line: Option<TaggedLine<PlainLine>> } => () { line: Option<TaggedLine<NotedLine>> }
+    Opaque "AddedBufferedMember": { line: Option<TaggedLine<PlainLine>> } => () { line: Option<TaggedLine<NotedLine>> }
     Harmful "LostBufferedMember": { line: Option<TaggedLine<NotedLine>> } => () { line: Option<TaggedLine<PlainLine>> }
     Harmful "ListToLog": { amounts: Vec<u64> } => () { amounts: Log<u64> }
 }
