@@ -22,6 +22,7 @@ pub(crate) mod readers;
 pub(crate) mod reuse;
 pub(crate) mod rules;
 pub(crate) mod saving;
+mod tagged;
 pub(crate) mod upgrade;
 pub(crate) mod writer;
 

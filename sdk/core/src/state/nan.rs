@@ -13,6 +13,7 @@ use serde::de::{
 };
 
 use super::observed::{self, OpenPart, Request};
+use super::tagged;
 
 /// Decodes `json`, with NaN for each `null` that stands for a float.
 pub(crate) fn from_slice<T: serde::de::DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
@@ -36,6 +37,10 @@ macro_rules! forward {
 impl<'de, D: Deserializer<'de>> Deserializer<'de> for NullAsNan<D> {
     type Error = D::Error;
 
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        tagged::deserialize_any(self.0, visitor)
+    }
+
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         visitor.visit_f32(Option::deserialize(self.0)?.unwrap_or(f32::NAN))
     }
@@ -45,7 +50,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for NullAsNan<D> {
     }
 
     forward! { std::convert::identity =>
-        deserialize_any() deserialize_bool() deserialize_char() deserialize_str() deserialize_string()
+        deserialize_bool() deserialize_char() deserialize_str() deserialize_string()
         deserialize_i8() deserialize_i16() deserialize_i32() deserialize_i64() deserialize_i128()
         deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128()
         deserialize_bytes() deserialize_byte_buf() deserialize_identifier() deserialize_ignored_any()
