@@ -108,9 +108,13 @@ impl ReplayedState<'_> {
         };
         // Such a value looks unstable at later awaits, but only a further change replaces it.
         let is_later = |RecordedWrite { field, value, .. }: &RecordedWrite| {
-            (unstable.contains(field) || self.changed.contains(field))
-                && is_stored(field)
-                && !self.has(field, value.as_ref())
+            // With unknown members, the stored JSON differs from the assigned one.
+            let is_merged = || self.read_after(&[]).is_some_and(|read| self.reads_as_copy(field, &read, &copy));
+            let is_written_already = match unstable.contains(field) {
+                true => is_stored(field) || is_merged(),
+                false => self.changed.contains(field) && is_stored(field),
+            };
+            is_written_already && !self.has(field, value.as_ref())
         };
         let longest = writes.iter().position(is_later).unwrap_or(writes.len());
         let shortest = if covers { literal + 1 } else { 1 };
