@@ -20,7 +20,7 @@ use crate::service::{
 use crate::state::StateError;
 use crate::state::equality::FieldVisitor;
 use crate::state::layout::StateLayout;
-use crate::state::read_back::{ReadBack, Settlement};
+use crate::state::read_back::{Origin, ReadBack, Settlement};
 use crate::{Flow, Read, Turn};
 
 /// A named type that handlers can be written for. `#[object]`, `#[service]` and `#[workflow]` implement it.
@@ -348,21 +348,19 @@ pub(crate) fn misdirected<T: Entity>(handler: usize) -> Failure {
 }
 
 type Make<T> = Box<dyn Fn(&Fields) -> Result<T, StateError> + Send + Sync>;
-pub(crate) type Prepare<T> = Box<dyn Fn(&mut T) + Send + Sync>;
 
 /// [`Executable`] of a typed entity.
 pub struct Executor<T> {
     descriptor: ServiceDescriptor,
     make: Make<T>,
-    /// The work of `make` after the load, if it is known.
-    pub(crate) prepare: Option<Prepare<T>>,
+    origin: Origin,
 }
 
 impl<T: Handlers> Executor<T> {
     /// Creates an executor that gets instances from [`Entity::load`].
     #[must_use]
     pub fn new() -> Self {
-        Self { prepare: Some(Box::new(|_| {})), ..Self::with(T::load) }
+        Self { origin: Origin::Decoded, ..Self::with(T::load) }
     }
 
     /// Creates an executor that gets instances from `make`.
@@ -376,7 +374,7 @@ impl<T: Handlers> Executor<T> {
             handlers: T::handlers(),
             documentation: T::DOCUMENTATION.map(str::to_owned),
         };
-        Self { descriptor, make: Box::new(make), prepare: None }
+        Self { descriptor, make: Box::new(make), origin: Origin::Prepared }
     }
 }
 
@@ -421,13 +419,7 @@ impl<T: Handlers> Executable for Executor<T> {
 
     fn instantiate(&self, fields: &Fields) -> Result<Box<dyn Instance>, StateError> {
         let entity = RefCell::new((self.make)(fields)?);
-        Ok(Box::new(EntityInstance { entity, is_final: EntrySource::is_loading_final() }))
-    }
-
-    fn prepare(&self, entity: &mut dyn Any) -> bool {
-        let Some((prepare, entity)) = self.prepare.as_ref().zip(entity.downcast_mut()) else { return false };
-        prepare(entity);
-        true
+        Ok(Box::new(EntityInstance { entity, origin: self.origin, is_final: EntrySource::is_loading_final() }))
     }
 }
 
@@ -435,6 +427,7 @@ impl<T: Handlers> Executable for Executor<T> {
 struct EntityInstance<T> {
     /// A save has a shared reference, and replaces fields with their copies.
     entity: RefCell<T>,
+    origin: Origin,
     /// Whether it is a workflow whose run has ended.
     is_final: bool,
 }
@@ -444,8 +437,8 @@ impl<T: Handlers> Instance for EntityInstance<T> {
         crate::state::capture::save(&*self.entity.borrow())
     }
 
-    fn settle(&self, service: &dyn Executable, check: ReadBack<'_>) -> Settlement {
-        if T::KIND.is_keyed() { check.settle(&mut *self.entity.borrow_mut(), service) } else { Settlement::Kept }
+    fn settle(&self, check: ReadBack<'_>) -> Settlement {
+        if T::KIND.is_keyed() { check.settle(&mut *self.entity.borrow_mut(), self.origin) } else { Settlement::Kept }
     }
 
     fn layout(&self) -> StateLayout {

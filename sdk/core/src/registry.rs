@@ -253,13 +253,11 @@ fn constructed<T: KeptHandlers>(constructor: Constructor) -> Arc<dyn Executable>
 impl RegistryBuilder {
     fn bind_constructed<T: Handlers>(
         self,
-        prepare: Option<crate::entity::Prepare<T>>,
         make: impl Fn(&Fields) -> Result<T, StateError> + Send + Sync + 'static,
     ) -> Self {
         let make = Arc::new(make);
         let make_current = Arc::clone(&make);
-        let mut current = Executor::with(move |fields| make_current(fields));
-        current.prepare = prepare;
+        let current = Executor::with(move |fields| make_current(fields));
         let mut builder = self.reserve_name::<T>(None).with(Arc::new(current));
         let constructor: Constructor = Arc::new(move |fields| Ok(Box::new(make(fields)?) as Box<dyn Any>));
         builder.constructors.insert(T::NAME.to_owned(), constructor);
@@ -288,12 +286,11 @@ impl RegistryBuilder {
     /// connection pool.
     #[must_use]
     pub fn bind_with<T: Handlers + crate::Service>(self, make: impl Fn() -> T + Send + Sync + 'static) -> Self {
-        self.bind_constructed(None, move |_| Ok(make()))
+        self.bind_constructed(move |_| Ok(make()))
     }
 
     /// Adds the object or workflow `T` with dependencies that are not state. `prepare` runs after
-    /// each load and stores them in fields with `#[serde(skip)]`. It runs again on the same object after a decoded
-    /// copy has replaced a field, so it should assign values and not add to them.
+    /// each load and stores them in fields with `#[serde(skip)]`.
     ///
     /// ```
     /// # extern crate abide_sdk as abide;
@@ -338,9 +335,7 @@ impl RegistryBuilder {
     /// ```
     #[must_use]
     pub fn bind_prepared<T: Handlers + crate::Keyed>(self, prepare: impl Fn(&mut T) + Send + Sync + 'static) -> Self {
-        let prepare = Arc::new(prepare);
-        let prepare_again = Arc::clone(&prepare);
-        self.bind_constructed(Some(Box::new(move |entity| prepare_again(entity))), move |fields| {
+        self.bind_constructed(move |fields| {
             let mut instance = T::load(fields)?;
             prepare(&mut instance);
             Ok(instance)

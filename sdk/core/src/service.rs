@@ -184,12 +184,6 @@ pub trait Executable: Send + Sync + 'static {
     /// [`StateError`] when the stored fields do not fit the type.
     fn instantiate(&self, fields: &Fields) -> Result<Box<dyn Instance>, StateError>;
 
-    /// Calls the function of `bind_prepared`, if there is one. Returns `false` if only a new instance can be prepared.
-    #[doc(hidden)]
-    fn prepare(&self, _entity: &mut dyn std::any::Any) -> bool {
-        false
-    }
-
     /// Describes the stored fields, as far as their types have a JSON Schema.
     #[doc(hidden)]
     fn state_schema(&self) -> Payload {
@@ -314,7 +308,7 @@ pub trait Instance: 'static {
 
     /// Checks that the fields of a turn load, and gives the struct the values that they load as.
     #[doc(hidden)]
-    fn settle(&self, _service: &dyn Executable, _check: ReadBack<'_>) -> Settlement {
+    fn settle(&self, _check: ReadBack<'_>) -> Settlement {
         Settlement::Kept
     }
 

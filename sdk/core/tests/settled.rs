@@ -36,7 +36,7 @@ fn padded() -> Name {
     Name("Ada ".to_owned())
 }
 
-/// Runs turns as the host does, and fails if the object would leave memory.
+/// Runs turns as the host does.
 struct LoadedObject {
     service: Arc<dyn Executable>,
     instance: Box<dyn Instance>,
@@ -45,8 +45,15 @@ struct LoadedObject {
 }
 
 impl LoadedObject {
-    fn new<T: Handlers + abide::Keyed>(stored: Fields, prepare: fn(&mut T)) -> Self {
-        let service = Registry::builder().bind_prepared(prepare).build().get(T::NAME).unwrap();
+    fn new<T: Handlers>(stored: Fields) -> Self {
+        Self::load(Arc::new(abide::Executor::<T>::new()), stored)
+    }
+
+    fn prepared<T: Handlers + abide::Keyed>(stored: Fields, prepare: fn(&mut T)) -> Self {
+        Self::load(Registry::builder().bind_prepared(prepare).build().get(T::NAME).unwrap(), stored)
+    }
+
+    fn load(service: Arc<dyn Executable>, stored: Fields) -> Self {
         let instance = service.instantiate(&stored).unwrap();
         Self { service, instance, baseline: Baseline::default(), stored }
     }
@@ -58,7 +65,9 @@ impl LoadedObject {
         let result = self.instance.turn(service.descriptor().handler_index(handler).unwrap(), &mut cx, json(()));
         let saved = self.baseline.save(service, &*self.instance, &self.stored, &mut None, Default::default);
         self.stored = saved.unwrap().map_err(|failure| failure.message)?.fields;
-        assert!(!self.baseline.needs_reload());
+        if self.baseline.needs_reload() {
+            *self = Self::load(Arc::clone(&self.service), self.stored.clone());
+        }
         Ok(serde_json::from_slice(&result.unwrap()).unwrap_or_default())
     }
 
@@ -121,25 +130,36 @@ lobby!(
 );
 
 #[test]
-fn changed_field_becomes_its_prepared_copy_and_skipped_fields_stay() {
+fn changed_field_becomes_its_copy_and_skipped_fields_stay() {
     for mut lobby in [
-        LoadedObject::new::<Lobby>(Fields::new(), |lobby| lobby.guest.is_prepared = true),
-        LoadedObject::new::<MigratedLobby>(Fields::new(), |lobby| lobby.guest.is_prepared = true),
-        LoadedObject::new::<FlatLobby>(Fields::new(), |lobby| lobby.guest.is_prepared = true),
+        LoadedObject::new::<Lobby>(Fields::new()),
+        LoadedObject::new::<MigratedLobby>(Fields::new()),
+        LoadedObject::new::<FlatLobby>(Fields::new()),
     ] {
         // The second round assigns values whose JSON is stored already.
         for turns in [2, 4] {
             lobby.turn("enter");
-            assert_eq!(lobby.turn("visit"), format!("Ada|None|true|{turns}"));
+            assert_eq!(lobby.turn("visit"), format!("Ada|None|false|{turns}"));
             assert_eq!(lobby.stored["guest"], r#"{"name":"Ada "}"#);
         }
     }
 }
 
 #[test]
+fn prepared_object_with_a_replaced_field_is_prepared_once_per_load() {
+    let mut lobby = LoadedObject::prepared::<Lobby>(Fields::new(), |lobby| {
+        lobby.guest.is_prepared = true;
+        lobby.turns += 100;
+    });
+    lobby.turn("enter");
+    assert_eq!(lobby.turn("visit"), "Ada|None|true|101");
+    assert_eq!(lobby.turn("visit"), "Ada|None|true|102");
+}
+
+#[test]
 fn turn_decodes_no_unchanged_field_even_with_a_removed_member() {
     for guest in [r#"{"name":"Bo"}"#, r#"{"name":"Bo","age":7}"#] {
-        let mut lobby = LoadedObject::new::<Lobby>([("guest".to_owned(), guest.into())].into(), |_| {});
+        let mut lobby = LoadedObject::new::<Lobby>([("guest".to_owned(), guest.into())].into());
         for handler in ["visit", "enter"] {
             lobby.turn(handler);
             DECODED_NAMES.set(0);
@@ -154,13 +174,13 @@ fn turn_decodes_no_unchanged_field_even_with_a_removed_member() {
 fn unchanged_field_that_is_not_stored_yet_must_load() {
     REFUSES_SPACES.set(true);
     let stored = [("visits".to_owned(), json(1))].into();
-    let mut lobby = LoadedObject::new::<Lobby>(stored, |lobby| lobby.guest.name = padded());
+    let mut lobby = LoadedObject::prepared::<Lobby>(stored, |lobby| lobby.guest.name = padded());
     assert!(lobby.try_turn("visit").unwrap_err().contains("field `guest`"));
 }
 
 #[test]
 fn field_that_loads_as_another_value_warns_once() {
-    let mut foyer = LoadedObject::new::<Foyer>(Fields::new(), |_| {});
+    let mut foyer = LoadedObject::new::<Foyer>(Fields::new());
     for (handler, expected) in [("visit", 0), ("enter", 2), ("enter", 2)] {
         assert_eq!(warnings_after("Foyer", || drop(foyer.turn(handler))), expected);
     }
@@ -234,7 +254,7 @@ impl Suite {
 
 #[test]
 fn flow_replays_writes_that_load_as_other_values() {
-    for (guest, waits) in [(r#"{"name":"Cy"}"#, 2), (r#"{"name":"Ada "}"#, 2), (r#"{"name":"Cy","age":7}"#, 1)] {
+    for (guest, waits) in [(r#"{"name":"Cy"}"#, 2), (r#"{"name":"Ada "}"#, 2), (r#"{"name":"Cy","age":7}"#, 2)] {
         let mut world = World::new::<Suite>("host", json(waits));
         world.state.insert("guest".to_owned(), guest.into());
         for _ in 0..3 * waits {

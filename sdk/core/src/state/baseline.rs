@@ -83,7 +83,7 @@ impl Baseline {
         let _settled = if self.settled.is_empty() { None } else { JsonOffer::new(&self.settled) };
         let (mut fields, mut report) = capture_turn(instance)?;
         if (!report.is_proved() || !self.settled.is_empty()) && report.refused.is_empty() {
-            self.settle(service, instance, stored, &mut fields, &mut report);
+            self.settle(instance, stored, &mut fields, &mut report);
         }
         if report.has_large_field {
             let earlier = self.written(stored);
@@ -110,20 +110,13 @@ impl Baseline {
     }
 
     /// Replaces the changed fields with their copies. A copy that no handler has changed keeps its written JSON.
-    fn settle(
-        &mut self,
-        service: &dyn Executable,
-        instance: &dyn Instance,
-        stored: &Fields,
-        fields: &mut Fields,
-        report: &mut StateReport,
-    ) {
+    fn settle(&mut self, instance: &dyn Instance, stored: &Fields, fields: &mut Fields, report: &mut StateReport) {
         let written = self.written(stored);
         let is_unchanged = &|name: &str| {
             let before = self.settled.get(name).or_else(|| written.get(name));
             stored.contains_key(name) && before == fields.get(name)
         };
-        let settlement = instance.settle(service, ReadBack { fields, report, is_unchanged });
+        let settlement = instance.settle(ReadBack { fields, report, is_unchanged });
         let needs_reload = matches!(settlement, Settlement::NeedsReload);
         let mut current = match settlement {
             Settlement::Replaced(current) => current,

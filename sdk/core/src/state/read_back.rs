@@ -35,6 +35,14 @@ pub enum Settlement {
     NeedsReload,
 }
 
+/// The code that has built a struct.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Origin {
+    Decoded,
+    /// The program's function, as in `bind_prepared`. It may fill parts of any field, and expects a new struct.
+    Prepared,
+}
+
 pub(super) struct DecodedCopy<T> {
     entity: T,
     /// The fields that may differ from the original. It is `None` if one of them may hold a collection.
@@ -42,7 +50,7 @@ pub(super) struct DecodedCopy<T> {
 }
 
 impl ReadBack<'_> {
-    pub(crate) fn settle<T: Entity>(mut self, entity: &mut T, service: &dyn Executable) -> Settlement {
+    pub(crate) fn settle<T: Entity>(mut self, entity: &mut T, origin: Origin) -> Settlement {
         let Some(mut copy) = self.decode(entity) else { return Settlement::Kept };
         // An infinity comes from a default or a conversion, and the copy has NaN in its place.
         let can_swap = T::__CAN_SWAP && self.report.non_finite_fields().is_empty();
@@ -50,10 +58,10 @@ impl ReadBack<'_> {
         if stale.is_empty() {
             return Settlement::Kept;
         }
-        entity.__swap(&mut copy.entity, &stale);
-        if !service.prepare(entity) {
+        if origin == Origin::Prepared {
             return Settlement::NeedsReload;
         }
+        entity.__swap(&mut copy.entity, &stale);
         let _offer = JsonOffer::new(self.fields);
         capture(false, || entity.save()).map_or(Settlement::NeedsReload, |(fields, _)| Settlement::Replaced(fields))
     }

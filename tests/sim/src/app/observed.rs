@@ -63,8 +63,8 @@ impl Instance for ObservedInstance {
         self.inner.fields()
     }
 
-    fn settle(&self, _: &dyn Executable, check: ReadBack<'_>) -> Settlement {
-        self.inner.settle(&*self.code, check)
+    fn settle(&self, check: ReadBack<'_>) -> Settlement {
+        self.inner.settle(check)
     }
 
     fn layout(&self) -> StateLayout {
