@@ -24,10 +24,12 @@ async fn transaction_with_a_busy_key_shows_its_parts_and_its_wait() {
     until_rows(admin, waits, json!([[id, 0, "Meter/k/fill"]])).await;
     until_rows(admin, "SELECT id FROM sys_invocation WHERE status = 'backing-off'", json!([[id]])).await;
 
-    // The account is empty, so this transaction fails for good.
+    // The account is empty, so this transaction fails for good. On the same keys, it would wait for the first one.
+    parts[0]["key"] = json!("m");
+    parts[1]["key"] = json!("m");
     parts[1]["handler"] = json!("withdraw");
     let id = invoke("abide.transaction", "run", json!({ "input": parts })).await;
     let letters =
-        "SELECT invocation_id FROM dead_letters WHERE transaction_parts LIKE '%Account/k/withdraw%Meter/k/fill%'";
+        "SELECT invocation_id FROM dead_letters WHERE transaction_parts LIKE '%Account/m/withdraw%Meter/m/fill%'";
     until_rows(admin, letters, json!([[id]])).await;
 }
