@@ -86,7 +86,7 @@
 //! code: `#[abide::test(bind(old::Account), deploy_at_every_commit = World::builder().bind::<Account>())]`.
 //!
 //! **Stored values.** A world reads state, step results and arguments back when they are written, and refuses any that
-//! differ.
+//! would not load.
 //!
 //! **When a test fails**, it prints its seed and a trace of all durable commands and effects, with their virtual times.
 //! `ABIDE_SEED=… cargo test …` repeats the run exactly, unless the tested code has its own randomness. Examples are the

@@ -234,8 +234,8 @@ impl Flow {
     /// # Blocking code
     ///
     /// Flows share a thread, so use [`Flow::run_blocking`] for a blocking client or a long computation.
-    /// If a step blocks for more than about 200 ms, the node logs a warning with its name and moves other flows to
-    /// another thread. Steps that are already in progress on the blocked thread wait for it. Turns are not affected.
+    /// If a step blocks for more than about 50 ms, the node moves other flows to another thread. After 200 ms, it logs
+    /// the step's name. Other steps in progress there wait for a minute, and are then repeated. Turns are not affected.
     pub fn run<F, Fut, T>(&self, name: &str, action: F) -> Step<F, Fut, T>
     where
         F: FnOnce() -> Fut,
@@ -274,8 +274,8 @@ impl Flow {
     /// # Errors
     /// [`Terminal`] if the flow is cancelled meanwhile. The changes are kept in that case too.
     ///
-    /// [`Terminal`] with code 500 if a field or an entry would not load as it was written. Nothing is saved then, and the
-    /// flow can correct the value. Any other `.await` ends the flow with that error.
+    /// [`Terminal`] with code 500 if a field or an entry would not load. Nothing is saved then, and the flow can correct
+    /// the value. Any other `.await` ends the flow with that error.
     /// The same holds, with code 413, if the state would grow past the cluster setting `state_bytes_max`, or the
     /// change exceeds a fixed size. [`crate::Map::revert`] and [`crate::Log::revert`] drop the changes of a collection.
     /// Below feature level 14, these errors end the flow here too.
