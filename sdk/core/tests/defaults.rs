@@ -247,6 +247,17 @@ fn idle_world() -> World {
     world
 }
 
+#[object]
+#[derive(Serialize, Deserialize)]
+struct Till {
+    cents: u32,
+}
+
+#[test]
+fn object_with_its_own_serde_derives_loads_defaults() {
+    assert_eq!(serde_json::from_str::<Till>("{}").unwrap().cents, 0);
+}
+
 #[test]
 fn flow_without_a_change_creates_no_object() {
     assert_eq!(idle_world().field("sold"), None);

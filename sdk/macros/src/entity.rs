@@ -106,9 +106,14 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
             }
         }
     });
+    let mut declaration = item.clone();
+    if role != Role::Service && derives.has_serde() {
+        // A derive must precede its attributes.
+        declaration.attrs.extend(default_attribute(&item));
+    }
     Ok(quote! {
         #attributes
-        #item
+        #declaration
 
         impl #support::Entity for #ident {
             const NAME: &'static str = #name;
@@ -190,10 +195,14 @@ fn state_attributes(item: &ItemStruct, derives: &Derives) -> TokenStream {
     if !derives.deserialize {
         missing.push(quote_spanned!(span=> ::abide::__private::macro_support::serde::Deserialize));
     }
-    let own_serde = (!derives.serialize || !derives.deserialize)
-        .then(|| quote!(#[serde(crate = "::abide::__private::macro_support::serde")]));
-    let default = (!matches!(item.fields, Fields::Unit)).then(|| quote!(#[serde(default)]));
-    quote!(#[derive(#(#missing),*)] #own_serde #default)
+    let default = default_attribute(item);
+    let options =
+        (!derives.has_serde()).then(|| quote!(#[serde(crate = "::abide::__private::macro_support::serde")] #default));
+    quote!(#[derive(#(#missing),*)] #options)
+}
+
+fn default_attribute(item: &ItemStruct) -> Option<Attribute> {
+    (!matches!(item.fields, Fields::Unit)).then(|| syn::parse_quote!(#[serde(default)]))
 }
 
 #[derive(Default)]
@@ -206,6 +215,10 @@ struct Derives {
 }
 
 impl Derives {
+    fn has_serde(&self) -> bool {
+        self.serialize && self.deserialize
+    }
+
     fn of(attributes: &[Attribute]) -> Self {
         let mut derives = Self::default();
         for attribute in attributes.iter().filter(|attribute| attribute.path().is_ident("derive")) {
