@@ -57,15 +57,21 @@ impl<'a> Checker<'a> {
         let is_native = |service: &str| !self.index.deployed.contains(service) || registry.get(service).is_some();
         // A renamed type sees only the state under its first name.
         let owner = |service: &str| registry.get(service).filter(|code| code.descriptor().name == service);
+        let same_fields =
+            |service: &str| self.running.code.map(|old| old.same_fields(&self.new, service)).unwrap_or_default();
         // Objects arrive ordered by type, so each run needs one lookup.
         for objects in page.objects.chunk_by(|one, other| one.service == other.service) {
             if is_native(&objects[0].service) {
                 let code = owner(&objects[0].service);
-                objects.iter().for_each(|object| state::check_object(code.as_deref(), object, &self.indexes, tally));
+                let same_fields = same_fields(&objects[0].service);
+                for object in objects {
+                    state::check_object(code.as_deref(), object, &self.indexes, &same_fields, tally);
+                }
             }
         }
         for batch in page.entries.iter().filter(|batch| is_native(&batch.object.service)) {
-            state::check_entries(owner(&batch.object.service).as_deref(), batch, tally);
+            let service = batch.object.service.as_str();
+            state::check_entries(owner(service).as_deref(), batch, &same_fields(service), tally);
         }
         tally.indexes.extend(page.indexes.into_iter().map(|index| (index.id(), index)));
         for item in page.work.into_iter().filter(|item| is_native(&item.target.service)) {

@@ -50,6 +50,15 @@ impl BuildCode {
         self.current.iter().find(|service| service.name == name)
     }
 
+    /// Returns the names of the fields of `service` that have the same shape in `other`.
+    pub(super) fn same_fields(&self, other: &Self, service: &str) -> Vec<String> {
+        let states = [self, other].map(|build| build.service(service).map(|code| &code.state));
+        let [Some(Shape::Struct { members, .. }), Some(Shape::Struct { members: others, .. })] = states else {
+            return Vec::new();
+        };
+        members.iter().filter(|member| others.contains(member)).flat_map(|member| member.names.clone()).collect()
+    }
+
     /// Returns the current or kept code with exactly this version.
     pub(super) fn version(&self, name: &str, version: &str) -> Option<&ServiceCode> {
         self.current.iter().chain(&self.kept).find(|service| service.name == name && service.version == version)

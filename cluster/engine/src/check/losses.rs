@@ -8,6 +8,27 @@ use super::tally::{Item, Place, Tally};
 const KEEP_NAME: &str = "if it was renamed, add `#[serde(alias = \"…\")]` with its old name; if its data is no longer \
     needed, accept this finding";
 
+/// Like [`add_loss`], for state. `same_fields` have the same shape in both builds.
+pub(super) fn add_state_loss(loss: &Loss, value: Place<'_>, item: Item<'_>, same_fields: &[String], tally: &mut Tally) {
+    let subject = format!("{}{}", value.subject, loss.path);
+    let field = subject.split(['.', '[']).next().unwrap_or_default();
+    if same_fields.iter().any(|same| same == field) {
+        add_loss_of_same_type(loss, value, item, tally);
+    } else {
+        add_loss(loss, value, item, tally);
+    }
+}
+
+/// Like [`add_loss`], for a type without a known change. A build may store a value that its own decoder changes.
+pub(super) fn add_loss_of_same_type(loss: &Loss, value: Place<'_>, item: Item<'_>, tally: &mut Tally) {
+    if loss.kind != LossKind::Changed {
+        return add_loss(loss, value, item, tally);
+    }
+    let place = Place { subject: &format!("{}{}", value.subject, loss.path), ..value };
+    let message = "this value changes when it loads, and may do so in the running build too";
+    tally.add(Unknown, place, item, message, "none, unless its type or decoder has changed");
+}
+
 /// Counts `item` for a loss within the value at `value`.
 pub(super) fn add_loss(loss: &Loss, value: Place<'_>, item: Item<'_>, tally: &mut Tally) {
     let place = Place { subject: &format!("{}{}", value.subject, loss.path), ..value };

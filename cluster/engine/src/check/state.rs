@@ -14,7 +14,7 @@ use super::FindingKind::{Hidden, Lost, Migrated, Random, Removed, Unreadable};
 use super::checker::guarded;
 use super::export::{ExportedEntries, ExportedObject};
 use super::indexes::IndexCheck;
-use super::losses::add_loss;
+use super::losses::add_state_loss;
 use super::tally::{Item, Place, Tally};
 
 const CONVERT_FIELD: &str =
@@ -34,6 +34,7 @@ pub(super) fn check_object(
     code: Option<&dyn Executable>,
     object: &ExportedObject,
     indexes: &IndexCheck<'_>,
+    same_fields: &[String],
     tally: &mut Tally,
 ) {
     tally.read.objects += 1;
@@ -60,7 +61,7 @@ pub(super) fn check_object(
         Ok(Some(comparison)) => {
             add_differences(&comparison.fit, service, item, tally);
             for loss in &comparison.losses {
-                add_loss(loss, whole, item, tally);
+                add_state_loss(loss, whole, item, same_fields, tally);
             }
             let find_random = || random_state_paths(code, &object.fields, &comparison.loaded);
             for path in guarded(|| EntrySource::attach(Some(&heads), find_random)).unwrap_or_default() {
@@ -72,7 +73,7 @@ pub(super) fn check_object(
         Err(panic) => return tally.add(Unreadable, whole, item, &panic, CONVERT_FIELD),
     }
     if !object.collections.is_empty() {
-        check_collections(code, object, tally);
+        check_collections(code, object, same_fields, tally);
     }
 }
 
@@ -141,11 +142,11 @@ fn add_differences(fit: &StateFit, service: &str, item: Item<'_>, tally: &mut Ta
 }
 
 /// Checks the kinds of the collections, and the entries that have no rows.
-fn check_collections(code: &dyn Executable, object: &ExportedObject, tally: &mut Tally) {
+fn check_collections(code: &dyn Executable, object: &ExportedObject, same_fields: &[String], tally: &mut Tally) {
     let Some(fields) = collections(code, object) else { return };
     for field in &fields {
         tally.read.entries += field.unconverted.len() as u64;
-        check_fit(object, field, &field.unconverted, tally);
+        check_fit(object, field, &field.unconverted, same_fields, tally);
     }
     for row in &object.collections {
         let place = |subject| Place { service: &object.service, subject };
@@ -159,16 +160,27 @@ fn check_collections(code: &dyn Executable, object: &ExportedObject, tally: &mut
 
 /// Checks entries against the field that refers to their collection. [`check_object`] reports the cases without such a
 /// field.
-pub(super) fn check_entries(code: Option<&dyn Executable>, batch: &ExportedEntries, tally: &mut Tally) {
+pub(super) fn check_entries(
+    code: Option<&dyn Executable>,
+    batch: &ExportedEntries,
+    same_fields: &[String],
+    tally: &mut Tally,
+) {
     tally.read.entries += batch.entries.len() as u64;
     let object = &batch.object;
     let Some(code) = code.filter(|_| !batch.entries.is_empty()) else { return };
     let Some(fields) = collections(code, object) else { return };
     let Some(field) = fields.iter().find(|field| field.id == Some(batch.id)) else { return };
-    check_fit(object, field, &batch.entries, tally);
+    check_fit(object, field, &batch.entries, same_fields, tally);
 }
 
-fn check_fit(object: &ExportedObject, field: &CollectionField, entries: &[EntryChange], tally: &mut Tally) {
+fn check_fit(
+    object: &ExportedObject,
+    field: &CollectionField,
+    entries: &[EntryChange],
+    same_fields: &[String],
+    tally: &mut Tally,
+) {
     for entry in entries {
         let json = entry.value.as_deref().unwrap_or_default();
         let random_paths = field.random_paths(json);
@@ -185,7 +197,7 @@ fn check_fit(object: &ExportedObject, field: &CollectionField, entries: &[EntryC
             Ok(losses) => {
                 let value = Place { subject: &format!("{}[]", field.name), ..place };
                 for loss in &losses {
-                    add_loss(loss, value, item, tally);
+                    add_state_loss(loss, value, item, same_fields, tally);
                 }
                 for path in &random_paths {
                     let member = Place { subject: &format!("{}{path}", value.subject), ..place };

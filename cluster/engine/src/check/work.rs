@@ -23,7 +23,7 @@ use super::FindingKind::{Needed, Stuck, Unchecked, Unneeded};
 use super::checker::guarded;
 use super::code::{BuildCode, RunningBuild};
 use super::export::{ExportedWork, JOURNAL_BYTES_MAX, WorkKind};
-use super::losses::add_loss;
+use super::losses::{add_loss, add_loss_of_same_type};
 use super::tally::{Item, Place, Tally};
 use super::{Finding, FindingKind, NewBuild, leftovers};
 use crate::engine::replay;
@@ -157,7 +157,9 @@ fn examine(
         WorkKind::Flow => {
             let (rehearsed, losses) = decoding_losses(|| rehearse(&code, handler, work, item, tally));
             for loss in losses.difference(&argument_losses).filter(is_harmful) {
-                add_loss(loss, Place { service: &target.service, subject: &target.handler }, item, tally);
+                // Builds do not describe the types of results.
+                let place = Place { service: &target.service, subject: &target.handler };
+                add_loss_of_same_type(loss, place, item, tally);
             }
             rehearsed
         }

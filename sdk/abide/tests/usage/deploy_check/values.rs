@@ -148,6 +148,41 @@ fn random_default_is_a_finding_only_where_state_lacks_its_member() {
     assert_findings(&json!({ "events": [{ "type": "Scanned" }] }), &expected);
 }
 
+#[derive(Default, Serialize, Deserialize)]
+#[serde(from = "String")]
+struct Trimmed(String);
+
+impl From<String> for Trimmed {
+    fn from(text: String) -> Self {
+        Self(text.trim().to_owned())
+    }
+}
+
+#[object]
+struct Badge {
+    name: Trimmed,
+    earlier: Log<Trimmed>,
+}
+
+#[handlers]
+impl Badge {
+    async fn print(&mut self, cx: &mut Flow, name: String) -> Result<(), Terminal> {
+        self.name = Trimmed(name.clone());
+        self.earlier.push(Trimmed(name.clone()));
+        cx.run("print", || async { Ok(Trimmed(name)) }).await?;
+        cx.sleep(SECOND * 60).await
+    }
+}
+
+#[abide::test(bind(Badge))]
+async fn value_that_an_unchanged_decoder_trims_is_a_note(world: World) {
+    world.client().object::<Badge>("a").print("Ada ".to_owned()).send().await.unwrap();
+    world.advance(SECOND).await;
+    let report = world.check(World::builder().bind::<Badge>()).await;
+    assert!(report.is_safe(), "{report}");
+    assert!(ids(&report.notes).contains(&"unknown:Badge.name"), "{report}");
+}
+
 #[abide::test(bind(Parcel))]
 async fn buffered_member_of_a_signal_without_serialize_is_a_note(world: World) {
     let notice = json!({ "type": "Late", "days": 2 });
