@@ -30,7 +30,11 @@ pub(crate) fn is_reported(service: &str, place: &str) -> bool {
 #[cold]
 pub(crate) fn report(service: &str, place: &str) {
     if REPORTED.insert([service, place]) {
-        tracing::warn!(service, place, "a value changes when it is stored; handlers get the value that loads");
+        tracing::warn!(
+            service,
+            place,
+            "a value changes when it is stored; handlers get the value that loads, and indexes the written one"
+        );
     }
 }
 

@@ -117,13 +117,16 @@ pub trait NotRecodable {
     fn report_losses(&self, json: &[u8]);
 
     /// Returns `json`, because only an encoding shows a default.
-    fn with_defaults(&self, json: Bytes) -> Bytes {
-        json
-    }
+    fn with_defaults(&self, json: Bytes) -> Bytes;
 }
 
-impl<T: DeserializeOwned> NotRecodable for &TypeOf<T> {
+impl<T: DeserializeOwned + 'static> NotRecodable for &TypeOf<T> {
     fn report_losses(&self, json: &[u8]) {
         record_losses(json, crate::json::ignored_members::<T>);
+    }
+
+    fn with_defaults(&self, json: Bytes) -> Bytes {
+        crate::random_defaults::suspects::examine::<T>(&json);
+        json
     }
 }

@@ -5,6 +5,7 @@
 //! the members that have `skip_serializing` or belong to another build.
 
 pub(crate) mod constant;
+pub(crate) mod suspects;
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -13,6 +13,7 @@ use crate::json::losses::recode_losses;
 use crate::json::proof::TypeProof;
 use crate::json::{Recode, Scan, Sets, ValueType, ignored_members, loads_changed, may_serialize_again, recode};
 use crate::outline::{record_losses, undecoded};
+use crate::random_defaults::suspects;
 use crate::redact::without_value;
 use crate::warned::WarnedSubjects;
 use crate::{changed_values, panics};
@@ -161,9 +162,12 @@ fn json_for<T: 'static>(bytes: &[u8]) -> &[u8] {
     if bytes.is_empty() || TypeId::of::<T>() == TypeId::of::<()>() { b"null" } else { bytes }
 }
 
-/// Like [`parse`]. In a check before a deploy, it also reports the members that `T` ignores.
+/// Like [`parse`]. A flow also warns of random defaults, and a check before a deploy of the members that `T` ignores.
 pub(crate) fn decode<T: DeserializeOwned + 'static>(bytes: &[u8]) -> Result<T, String> {
-    parse(bytes).inspect(|_| record_losses(json_for::<T>(bytes), ignored_members::<T>))
+    let value = parse(bytes)?;
+    record_losses(json_for::<T>(bytes), ignored_members::<T>);
+    suspects::examine::<T>(bytes);
+    Ok(value)
 }
 
 /// In a check before a deploy, compares a body that decodes with its encoding by `T`.

@@ -6,7 +6,7 @@ use abide::__private::StateLevel;
 use abide::attempt::Execution as _;
 use abide::prelude::*;
 use abide::{Log, Map};
-use abide_model::protocol::{Code, PlainCommand, RawMessage, SetState, Value};
+use abide_model::protocol::{Code, NotificationId, NotificationResult, PlainCommand, RawMessage, SetState, Value};
 use abide_model::restart::DEFAULT_ENTRY;
 use abide_model::table::JournalRow;
 use serde_json::json;
@@ -85,6 +85,15 @@ enum Insert {
     },
 }
 
+#[derive(Deserialize)]
+struct Payment {
+    #[serde(default = "jiff::Timestamp::now", alias = "at")]
+    received_at: jiff::Timestamp,
+    refunded_at: Option<jiff::Timestamp>,
+    #[serde(default)]
+    note: String,
+}
+
 async fn print_twice(cx: &mut Flow, text: String) -> Result<(), Terminal> {
     for name in ["original", "copy"] {
         let print = || async {
@@ -130,6 +139,13 @@ impl Kiosk {
         let ticket: Ticket = cx.run("issue", || async { unreachable!("the result is journaled") }).await?;
         cx.sleep(SECOND).await?;
         print_twice(cx, format!("{ticket:?}")).await
+    }
+
+    async fn await_payments(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        for Payment { received_at, refunded_at, note } in cx.signal::<Vec<Payment>>("paid").await? {
+            print_twice(cx, format!("{received_at} {refunded_at:?} {note}")).await?;
+        }
+        Ok(())
     }
 
     async fn idle(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
@@ -219,6 +235,18 @@ fn random_default_that_json_cannot_set_is_a_mistake() {
     let mut attempt = world.start();
     assert_eq!(world.drive(&mut attempt, u32::MAX), Ended::Done);
     assert!(attempt.take_mistake().unwrap().contains("PrintJob` has a random default"));
+}
+
+#[test]
+fn signal_warns_once_and_only_if_it_lacks_a_time_that_is_no_option() {
+    let complete = json!({ "at": "2027-01-01T00:00:00Z" });
+    for (payments, expected) in [(json!([complete]), 0), (json!([complete, {}]), 1), (json!([{}]), 1)] {
+        let mut world = World::new::<Kiosk>("await_payments", json(()));
+        let value = NotificationResult::Value(Value { content: json(&payments) });
+        world.notify(Code::SIGNAL, NotificationId::SignalName("paid".to_owned()), value);
+        let receive = || assert_eq!(world.run(), Ended::Done);
+        assert_eq!(warnings_after("defaults::Payment", receive), expected, "{payments}");
+    }
 }
 
 #[test]

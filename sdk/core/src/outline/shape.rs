@@ -49,11 +49,15 @@ pub enum Shape {
 
 impl Shape {
     pub(crate) fn has_opaque_part(&self) -> bool {
+        self.has_part(|part| *part == Self::Opaque)
+    }
+
+    pub(crate) fn has_part(&self, matches: fn(&Self) -> bool) -> bool {
         match self {
-            Self::Opaque => true,
-            Self::Option(inner) | Self::List(inner) | Self::Map(_, inner) => inner.has_opaque_part(),
-            Self::Tuple(elements) => elements.iter().any(Self::has_opaque_part),
-            Self::Struct { members, .. } | Self::Enum(members) => members.iter().any(|it| it.shape.has_opaque_part()),
+            _ if matches(self) => true,
+            Self::Option(inner) | Self::List(inner) | Self::Map(_, inner) => inner.has_part(matches),
+            Self::Tuple(elements) => elements.iter().any(|element| element.has_part(matches)),
+            Self::Struct { members, .. } | Self::Enum(members) => members.iter().any(|it| it.shape.has_part(matches)),
             _ => false,
         }
     }
