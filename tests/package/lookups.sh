@@ -97,6 +97,26 @@ expect_lookups 'hosts: plugin files hung sound' "$from_file $from_plug_in"
 expect_lookups 'hosts: files [NOTFOUND=return] sound' "$from_file none"
 expect_lookups $'passwd: plugin sound\npasswd_compat: files' "/sound $from_file $from_dns"
 
+# nscd answers for the plug-ins. This one serves only hosts, so users still need the trial.
+cat >nscd.py <<'END'
+import socket, struct
+server = socket.socket(socket.AF_UNIX)
+server.bind("root/var/run/nscd/socket")
+server.listen()
+open("nscd-ready", "w").close()
+addresses = struct.pack("6i", 2, 1, 1, 4, 0, 0) + socket.inet_aton("127.0.0.4") + bytes([socket.AF_INET])
+disabled = struct.pack("9i", 2, -1, *[0] * 7)
+while True:
+    with server.accept()[0] as client:
+        _, request = struct.unpack_from("2i", client.recv(512))
+        client.send(addresses if request == 14 else disabled)
+END
+mkdir -p root/var/run/nscd
+python3 nscd.py >nscd.log 2>&1 &
+eventually test -e nscd-ready
+expect_lookups $'passwd: plugin sound\nhosts: plugin' "/sound $from_plug_in $from_plug_in"
+rm -r root/var
+
 # The image has neither libraries nor settings.
 rm root/lib/* root/etc/nsswitch.conf
 expect "without glibc" "$(look_up)" "$from_file $from_dns"

@@ -10,14 +10,23 @@ use std::collections::BTreeSet;
 use std::ffi::{CStr, CString, c_char, c_int, c_uint, c_void};
 use std::io::{self, Read as _, Write as _};
 use std::net::ToSocketAddrs as _;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
 use std::{fs, ptr};
 
 /// The first glibc 2.x that contains the sources `files` and `dns`. An older one finds no name without plug-ins.
 const BUILT_IN_MINOR_MIN: u32 = 34;
 
 /// The databases that libraries may read, for example to find a home folder or a port.
-const FILE_DATABASES: [&CStr; 7] =
-    [c"passwd", c"group", c"initgroups", c"shadow", c"services", c"protocols", c"networks"];
+const FILE_DATABASES: [&CStr; 6] = [c"group", c"initgroups", c"shadow", c"services", c"protocols", c"networks"];
+
+/// The socket of nscd, the version of its protocol, and its requests for a user and for the addresses of a host.
+const NSCD_SOCKET: &str = "/var/run/nscd/socket";
+const NSCD_VERSION: i32 = 2;
+const NSCD_USER_BY_ID: i32 = 1;
+const NSCD_ADDRESSES: i32 = 14;
+/// The second number of a response if nscd does not serve the database.
+const NSCD_DISABLED: i32 = -1;
 
 /// Seconds after which a plug-in counts as hung. Each trial delays the start of the program.
 const TRIAL_SECONDS_MAX: c_uint = 2;
@@ -61,11 +70,29 @@ extern "C" fn exclude_failing_plug_ins() {
     }
     let settings = fs::read("/etc/nsswitch.conf").unwrap_or_default();
     let settings = String::from_utf8_lossy(&settings);
-    keep_working_sources(&settings, c"hosts", || drop("localhost:0".to_socket_addrs()));
-    keep_working_sources(&settings, c"passwd", || {
-        // SAFETY: The trial has one thread, and does not read the result.
-        unsafe { getpwuid(getuid()) };
-    });
+    // nscd runs all plug-ins in its own process, but glibc stops asking it for a configured database.
+    if !nscd_serves(NSCD_ADDRESSES, c"localhost").unwrap_or(false) {
+        keep_working_sources(&settings, c"hosts", || drop("localhost:0".to_socket_addrs()));
+    }
+    if !nscd_serves(NSCD_USER_BY_ID, c"0").unwrap_or(false) {
+        configure(c"passwd", "files");
+        keep_working_sources(&settings, c"passwd", || {
+            // SAFETY: The trial has one thread, and does not read the result.
+            unsafe { getpwuid(getuid()) };
+        });
+    }
+}
+
+fn nscd_serves(request: i32, key: &CStr) -> io::Result<bool> {
+    let mut socket = UnixStream::connect(NSCD_SOCKET)?;
+    socket.set_read_timeout(Some(Duration::from_secs(TRIAL_SECONDS_MAX.into())))?;
+    let key = key.to_bytes_with_nul();
+    let header = [NSCD_VERSION, request, i32::try_from(key.len()).map_err(io::Error::other)?].map(i32::to_ne_bytes);
+    socket.write_all(&[header.as_flattened(), key].concat())?;
+    let mut response = [[0; 4]; 2];
+    socket.read_exact(response.as_flattened_mut())?;
+    let [version, found] = response.map(i32::from_ne_bytes);
+    Ok(version == NSCD_VERSION && found != NSCD_DISABLED)
 }
 
 fn configure(database: &CStr, sources: &str) {
