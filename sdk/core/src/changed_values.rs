@@ -33,7 +33,7 @@ pub(crate) fn report(service: &str, place: &str) {
         tracing::warn!(
             service,
             place,
-            "a value changes when it is stored; handlers get the value that loads, and indexes the written one"
+            "a value changes when it is stored; handlers get the value that loads, but indexes read the stored JSON"
         );
     }
 }

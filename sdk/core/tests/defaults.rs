@@ -247,6 +247,7 @@ fn signal_warns_once_and_only_if_it_lacks_a_time_that_is_no_option() {
         let receive = || assert_eq!(world.run(), Ended::Done);
         assert_eq!(warnings_after("defaults::Payment", receive), expected, "{payments}");
     }
+    assert_eq!(warnings_after("received_at", || ()), 1);
 }
 
 #[test]

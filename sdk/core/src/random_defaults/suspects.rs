@@ -24,10 +24,10 @@ thread_local! {
     static SHAPES: RefCell<BTreeMap<TypeId, Option<Rc<Shape>>>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// Warns once per type and member. Does nothing outside of a flow. Runs user code.
+/// Warns once per type and member. Does nothing in a step or outside of a flow. Runs user code.
 pub(crate) fn examine<T: DeserializeOwned + 'static>(json: &[u8]) {
     // User code may panic while its shape is traced.
-    if json.contains(&b'{') && scope::current().is_some() && panics::can_be_caught() {
+    if json.contains(&b'{') && scope::journaling().is_some() && panics::can_be_caught() {
         let shape = cached_shape(TypeId::of::<T>(), derived_shape::<T>);
         if let (Some(shape), Ok(json)) = (shape, str::from_utf8(json)) {
             warn_of_missing(&shape, json, type_name::<T>());
@@ -45,7 +45,7 @@ fn cached_shape(key: TypeId, trace: fn() -> Shape) -> Option<Rc<Shape>> {
 
 fn warn_of_missing(shape: &Shape, json: &str, rust_type: &str) {
     static WARNED: WarnedSubjects = WarnedSubjects::new();
-    if let Some(member) = missing_suspect(shape, json).and_then(|member| member.names.first())
+    if let Some(member) = missing_suspect(shape, json).and_then(|it| it.written.as_ref().or(it.names.first()))
         && WARNED.insert([rust_type, member])
     {
         tracing::warn!(
