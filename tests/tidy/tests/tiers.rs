@@ -22,8 +22,8 @@ const IGNORED: [&str; 12] = [
     "values_of_32_mib_on_three_nodes_pass",
 ];
 
-/// Only these programs have slow variants.
-const DIVIDED_PROGRAMS: [&str; 2] = ["e2e", "simulator"];
+/// Only these programs have tests in the second tier.
+const DIVIDED_PROGRAMS: [&str; 3] = ["e2e", "simulator", "ui"];
 
 /// These modules guard the main promises, so every change runs all their tests.
 const FIRST_TIER_MODULES: [&str; 10] = [
