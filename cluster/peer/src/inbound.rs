@@ -181,7 +181,8 @@ impl<S: PeerHandler> InboundConnection<S> {
 
     fn log(&self, own: &PeerIdentity, other: &PeerIdentity, refusal: Refusal) {
         let whom = format!("{} node {:?}", self.remote.ip(), other.node);
-        if self.context.refusals.first((whom, refusal)) {
+        // The members learn of a new node shortly before the node itself does.
+        if refusal != Refusal::NotJoined && self.context.refusals.first((whom, refusal)) {
             tracing::warn!(
                 remote = %self.remote,
                 node = other.node,

@@ -31,6 +31,8 @@ use crate::{
 
 /// A connection that lasts this long resets the backoff.
 const STABLE_TIME: Duration = Duration::from_secs(1);
+/// The time for which a peer may be down without a warning, because every deploy restarts it.
+const RESTART_MAX: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LinkTarget {
@@ -124,6 +126,7 @@ pub(crate) async fn run(slot: Arc<PeerLink>, context: Arc<PeerContext>, events: 
     let mut target = slot.target.subscribe();
     let timing = context.settings.timing;
     let mut backoff = Backoff::new(timing.backoff_min, timing.backoff_max);
+    let mut outage = None;
     loop {
         let addr = target.borrow_and_update().addr.clone();
         // A joining node only sends requests by address.
@@ -131,7 +134,7 @@ pub(crate) async fn run(slot: Arc<PeerLink>, context: Arc<PeerContext>, events: 
         let delay = {
             let attempt = async {
                 let addr = addr?;
-                let lived = session(&slot, &context, &*events, &addr).await;
+                let lived = session(&slot, &context, &*events, &addr, &mut outage).await;
                 if lived >= STABLE_TIME {
                     backoff.reset();
                 }
@@ -165,12 +168,18 @@ pub(crate) async fn run(slot: Arc<PeerLink>, context: Arc<PeerContext>, events: 
 }
 
 /// Runs one connection and returns its lifetime.
-async fn session(slot: &Arc<PeerLink>, context: &Arc<PeerContext>, events: &dyn PeerHandler, addr: &str) -> Duration {
+async fn session(
+    slot: &Arc<PeerLink>,
+    context: &Arc<PeerContext>,
+    events: &dyn PeerHandler,
+    addr: &str,
+    outage: &mut Option<Outage>,
+) -> Duration {
     let link = slot.links.fetch_add(1, Ordering::Relaxed) + 1;
     let connection = match connect(context, addr, Some(slot.node), link).await {
         Ok(connection) => connection,
         Err(error) => {
-            failed(slot, context, addr, &error);
+            failed(slot, context, addr, &error, outage.get_or_insert_with(Outage::new));
             match error {
                 DialError::Refused(Refusal::Banned) => events.banned(slot.node),
                 error => events.unreached(slot.node, error.refusal(), &error.to_string()),
@@ -184,6 +193,7 @@ async fn session(slot: &Arc<PeerLink>, context: &Arc<PeerContext>, events: &dyn 
     let reason = carry(slot, events, addr, &connection).await;
     tracing::info!(node = slot.node, addr, reason, "disconnected from peer");
     slot.set_state(None, Some(reason));
+    *outage = Some(Outage { follows_connection: true, ..Outage::new() });
     began.elapsed()
 }
 
@@ -209,12 +219,34 @@ async fn carry(slot: &Arc<PeerLink>, events: &dyn PeerHandler, addr: &str, conne
     }
 }
 
-fn failed(slot: &PeerLink, context: &PeerContext, addr: &str, error: &DialError) {
+/// The time without a connection to a peer.
+struct Outage {
+    since: Instant,
+    follows_connection: bool,
+    has_warned: bool,
+}
+
+impl Outage {
+    fn new() -> Self {
+        Self { since: Instant::now(), follows_connection: false, has_warned: false }
+    }
+
+    /// Returns whether a start or a restart of the peer explains `error`.
+    fn is_expected(&self, error: &DialError) -> bool {
+        // A stopping peer may break off a handshake. Before the first connection, a wrong setting is more likely.
+        let is_transient = self.follows_connection || matches!(error, DialError::Tcp(_) | DialError::Timeout);
+        is_transient && self.since.elapsed() < RESTART_MAX
+    }
+}
+
+fn failed(slot: &PeerLink, context: &PeerContext, addr: &str, error: &DialError, outage: &mut Outage) {
     slot.metrics.connects_failed.increment(1);
     let text = error.to_string();
     let last = slot.state().last_error;
+    let is_expected = outage.is_expected(error);
+    let is_first_warning = !is_expected && !std::mem::replace(&mut outage.has_warned, true);
     // Log each reason once per outage.
-    if last.as_deref() != Some(&text) {
+    if last.as_deref() != Some(&text) || is_first_warning {
         match error {
             // The peer has advertised its address, but is still starting.
             DialError::Refused(Refusal::NotJoined) | DialError::Refusing(Refusal::NotJoined) => {
@@ -230,6 +262,9 @@ fn failed(slot: &PeerLink, context: &PeerContext, addr: &str, error: &DialError)
                         "no connection to peer"
                     );
                 }
+            }
+            _ if is_expected => {
+                tracing::info!(node = slot.node, addr, error = text, "no connection to peer; trying again");
             }
             _ => tracing::warn!(node = slot.node, addr, error = text, "no connection to peer; trying again"),
         }
@@ -259,5 +294,25 @@ impl Drop for ConnectedGuard<'_> {
         self.slot.set_state(None, None);
         self.slot.metrics.connected.set(0.0);
         self.events.disconnected(self.slot.node);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn outage_longer_than_a_restart_is_not_expected() {
+        let mut outage = Outage::new();
+        assert!(outage.is_expected(&DialError::Timeout));
+        outage.since -= RESTART_MAX;
+        assert!(!outage.is_expected(&DialError::Timeout));
+    }
+
+    #[test]
+    fn tls_error_before_the_first_connection_is_not_expected() {
+        let error = DialError::Tls("unknown issuer".to_owned());
+        assert!(!Outage::new().is_expected(&error));
+        assert!(Outage { follows_connection: true, ..Outage::new() }.is_expected(&error));
     }
 }
