@@ -5,6 +5,8 @@ x-node: &node
   image: abide:0.1.15
   pull_policy: never
   restart: unless-stopped
+  # The default `handlers.stop_wait` of 20s, and 40s for the rest of a stop.
+  stop_grace_period: 60s
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]

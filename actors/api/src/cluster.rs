@@ -18,7 +18,7 @@ pub struct Cluster {
     pub cluster_id: Option<String>,
     /// The responding node.
     pub asked: String,
-    /// The feature level that all nodes support.
+    /// The feature level in force. Builds below it can no longer start.
     pub features: u32,
     /// The effective settings, by name.
     pub settings: BTreeMap<String, Option<String>>,
@@ -198,6 +198,10 @@ pub struct Node {
     pub build: Option<String>,
     /// The feature level of that build.
     pub features: Option<u32>,
+    /// Its setting `upgrade.hold_level`, unless that is 0.
+    pub held_level: Option<u32>,
+    /// Identifies its program and release. Null on a node without handlers of its own.
+    pub fingerprint: Option<String>,
     /// The name that its program gives to its own release.
     pub release: Option<String>,
     /// The sequence number of the node's current start.

@@ -68,6 +68,9 @@ pub struct DeploymentChange {
     /// Allow the deployment to drop services and handlers. Invocations that need them fail until they return.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub overwrite: bool,
+    /// Send new invocations of its services to this deployment again. Started ones finish where they began.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub activate: bool,
     /// Report the changes without applying them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,

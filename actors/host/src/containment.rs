@@ -10,11 +10,13 @@
 //! | `lanes` | the threads for those, and for checks of requests |
 //! | `blocking` | the threads for blocking steps |
 //! | `crashes` | the file that names the code which ended the process |
+//! | `cut_offs` | counts the steps that could not finish |
 //! | `memory` | finds the call that makes the process grow |
 //! | `warnings` | limits the log lines of each handler |
 
 mod blocking;
 mod crashes;
+mod cut_offs;
 mod holds;
 mod lanes;
 pub(crate) mod marker;
@@ -36,6 +38,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 pub use self::crashes::{CrashFile, NodeFacts, Verdict};
+pub use self::cut_offs::{CutOffLog, CutOffReport};
 pub use self::holds::KnownHolds;
 pub(crate) use self::lanes::{JobSource, LaneCache, LaneKey};
 use crate::guard::catch;
@@ -57,6 +60,7 @@ struct ContainmentInner {
     lanes: lanes::SideLanes,
     blocking: blocking::ThreadPermits,
     crashes: CrashFile,
+    cut_offs: CutOffLog,
     warnings: warnings::WarningBudget,
     /// Apart from `watchdog`, because the report of a death must not wait for a thread that allocates.
     markers: Mutex<Vec<Arc<marker::Marker>>>,
@@ -86,6 +90,11 @@ impl Containment {
     #[must_use]
     pub fn crashes(&self) -> &CrashFile {
         &self.0.crashes
+    }
+
+    #[must_use]
+    pub fn cut_offs(&self) -> &CutOffLog {
+        &self.0.cut_offs
     }
 
     /// Returns the calls that block threads of this node now, oldest first.

@@ -404,20 +404,6 @@ impl<P: Port> Env<P> {
         policy.after(failures.max(1), self.random.fraction())
     }
 
-    /// Returns the retry decision after `fault`. Missing code is retried after `code_wait`; other faults follow the
-    /// handler's policy.
-    pub(crate) fn next_after(
-        &self,
-        fault: &AttemptFault,
-        handler: Option<(&BoundService, usize)>,
-        failures: u32,
-    ) -> Next {
-        if fault.is_uncounted() {
-            return Next::RetryAfter(Millis::of(self.settings.code_wait));
-        }
-        self.next(handler, failures)
-    }
-
     /// Returns the retry decision for an invocation whose code is missing. The first delays are short, because a
     /// deployment may be about to register, or a node with the code may be about to lead.
     pub(crate) fn without_code(&self, attempt: u32) -> Next {
@@ -425,21 +411,25 @@ impl<P: Port> Env<P> {
         policy.after(attempt.max(1), self.random.fraction())
     }
 
-    /// Like [`Env::next_after`], for a turn. A turn that panics commits nothing, so it panics again on the same input.
-    /// A waiting caller therefore gets an error after a few attempts, unless the handler or its service has its own
-    /// retry policy.
+    /// Returns the retry decision after `fault` in the turn's `attempt`. A turn that panics commits nothing, so it panics
+    /// again on the same input. A waiting caller therefore gets an error after a few attempts, unless the handler or its
+    /// service has its own retry policy.
     pub(crate) fn next_for(
         &self,
         fault: &AttemptFault,
         of: Option<(&BoundService, usize)>,
+        attempt: u32,
         failures: u32,
         awaited: bool,
     ) -> Next {
+        if fault.is_uncounted() {
+            return self.without_code(attempt);
+        }
         let has_policy = of.is_some_and(|(service, handler)| service.options(handler).retry.is_some());
         if fault.kind == FailureKind::Panic && awaited && !has_policy && failures >= PANICS_AWAITED_MAX {
             return Next::Fail(true);
         }
-        self.next_after(fault, of, failures)
+        self.next(of, failures)
     }
 
     pub(crate) fn submit(&self, mut order: HostRequest) -> Result<(), Box<Refused>> {

@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use abide_model::backoff::Backoff;
 use abide_model::command::{Access, Target};
+use abide_model::handover::Urgency;
 use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::id::InvocationId;
 use abide_model::level;
@@ -78,6 +79,8 @@ struct AttemptSlot {
     seen: Cell<u32>,
     /// The number of uncommitted commands in each flush.
     uncommitted: RefCell<VecDeque<usize>>,
+    /// Set once the attempt must end.
+    urgency: Cell<Option<Urgency>>,
 }
 
 enum JournalEvent {
@@ -186,6 +189,7 @@ impl<P: Port> Flows<P> {
             waker: RefCell::default(),
             seen,
             uncommitted: RefCell::default(),
+            urgency: Cell::default(),
         });
         self.running.borrow_mut().insert(id, Rc::clone(&slot));
         self.count();
@@ -210,6 +214,15 @@ impl<P: Port> Flows<P> {
         if let Some(slot) = self.current(id, attempt) {
             slot.push(JournalEvent::Appended);
         }
+    }
+
+    fn finish(&self, attempt: &AttemptRef, urgency: Urgency) {
+        let Some(slot) = self.current(attempt.id, attempt.attempt) else {
+            // The attempt has ended, or has never begun.
+            return submit_in_background(&self.env, attempt.give_way(self.env.settings.format.level(), None));
+        };
+        slot.urgency.set(slot.urgency.get().max(Some(urgency)));
+        slot.wake();
     }
 
     /// Returns the results that an invocation awaits, or `None` if it is running or not on this shard.

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc as blocking;
 use std::time::Instant;
 
+use abide_model::handover::CutReason;
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
 use abide_model::protocol::Failure;
 use abide_model::table::Awaiting;
@@ -26,7 +27,7 @@ use crate::flow::FlowRoutes;
 use crate::format::LogFormat;
 use crate::layout::ThreadLayout;
 use crate::locality::Locality;
-use crate::metrics::{SpanMetrics, overloaded_mailbox};
+use crate::metrics::{SpanMetrics, overloaded_mailbox, steps_cut_off};
 use crate::port::{DirectCall, Port, Refusal};
 use crate::settings::HostSettings;
 use crate::shard::thread::{ShardSpawner, ShardThread};
@@ -174,6 +175,7 @@ impl HostHandle {
         let partitions = settings.partitions;
         // Dashboards expect these counters on every node.
         SpanMetrics::new();
+        CutReason::ALL.into_iter().for_each(|reason| steps_cut_off(reason).increment(0));
         Self(Arc::new(HostChannels {
             shards,
             layout: ThreadLayout::new(partitions, settings.locality.drivers(), settings.threads),

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use ::metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use abide_model::collection::CollectionChange;
+use abide_model::handover::CutReason;
 use abide_model::hold::{HoldScope, SlowCall};
 use abide_sdk::service::ServiceDescriptor;
 
@@ -25,6 +26,7 @@ const TURN_SECONDS: &str = "abide_host_turn_seconds";
 const FLOWS_ACTIVE: &str = "abide_host_flows_active";
 const FLOW_ATTEMPTS: &str = "abide_host_flow_attempts_total";
 const FLOW_INTERRUPTIONS: &str = "abide_host_flow_interruptions_total";
+const STEPS_CUT_OFF: &str = "abide_steps_cut_off_total";
 const FLOW_SUSPENSIONS: &str = "abide_host_flow_suspensions_total";
 const ATTEMPT_FAILURES: &str = "abide_host_attempt_failures_total";
 const SPECULATION_REJECTED: &str = "abide_host_speculation_rejected_total";
@@ -104,6 +106,10 @@ impl ShardMetrics {
         };
         self.failures[index].increment(1);
     }
+}
+
+pub(crate) fn steps_cut_off(reason: CutReason) -> Counter {
+    counter!(STEPS_CUT_OFF, "reason" => reason.word())
 }
 
 /// Counts direct calls that a full thread refuses.

@@ -261,10 +261,8 @@ fn run_attempt<P: Port>(env: &Rc<Env<P>>, mut start: StartAttempt) {
     let entries = start.collections.take().map(EntrySource::new);
     let state = AppliedState { fields: &start.fields, entries, instance: None };
     let ended = run_stored(env, service, handler, state, &start.work).map_err(|fault| {
-        let next = match fault.refusal() {
-            Some(_) => env.without_code(start.attempt),
-            None => env.next_for(&fault, Some((service, handler)), start.failures + 1, start.work.awaited),
-        };
+        let next =
+            env.next_for(&fault, Some((service, handler)), start.attempt, start.failures + 1, start.work.awaited);
         FailedTurn::new(&env.metrics, fault, next)
     });
     end_attempt(env, &start, ended);

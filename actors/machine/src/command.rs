@@ -1,5 +1,6 @@
 //! Dispatches commands. Each command has its own file.
 
+mod activate;
 mod append;
 mod attempt_failed;
 mod control;
@@ -7,6 +8,7 @@ mod deliver;
 mod erasure;
 mod feed;
 mod fire_timers;
+mod handover;
 mod import;
 mod index;
 mod ingest;
@@ -28,7 +30,7 @@ use crate::txn::Txn;
 pub(crate) fn apply(txn: &mut Txn<'_>, command: Command) -> Result<(), ReadError> {
     let request = command.request;
     match command.body {
-        Some(Body::LeaderStart(_)) => leader_start::apply(txn),
+        Some(Body::LeaderStart(start)) => leader_start::apply(txn, start.build),
         Some(Body::Meta(order)) => meta::apply(txn, request, order),
         Some(_) if txn.partition() == PartitionId::META => {
             meta::refuse_other(txn, request);
@@ -49,6 +51,10 @@ pub(crate) fn apply(txn: &mut Txn<'_>, command: Command) -> Result<(), ReadError
         Some(Body::Import(order)) => import::apply(txn, request, order),
         Some(Body::Feed(order)) => feed::apply(txn, request, order),
         Some(Body::Ingest(batch)) => ingest::apply(txn, request, *batch),
+        Some(Body::Handover(order)) => handover::announce(txn, &order),
+        Some(Body::Relay(relay)) => handover::relay(txn, request, *relay),
+        Some(Body::Yield(order)) => handover::end(txn, *order),
+        Some(Body::Activate(row)) => activate::apply(txn, &row),
         Some(Body::Index(order)) => {
             index::apply(txn, request, *order);
             Ok(())

@@ -14,6 +14,7 @@ pub(crate) mod expiry;
 pub(crate) mod feed;
 pub(crate) mod fresh;
 pub(crate) mod index;
+pub(crate) mod lease;
 pub(crate) mod letter;
 pub(crate) mod life;
 pub(crate) mod limit;

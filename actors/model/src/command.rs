@@ -9,12 +9,14 @@ mod schedule;
 use bytes::Bytes;
 use prost::Message;
 
+use crate::active_build::ActiveBuildRow;
 use crate::authorization::ResultOwner;
 pub use crate::cluster::NodeInfo;
 use crate::collection::CollectionChange;
 use crate::erasure::{ErasureMessage, ErasureOrder, Removal};
 use crate::error::CANCELLED;
 use crate::feed::FeedOrder;
+use crate::handover::{AttemptYield, Handover, Relay};
 use crate::id::{ActivationId, AwakeableId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use crate::import::ImportOrder;
 use crate::index::claim::ClaimMessage;
@@ -58,7 +60,7 @@ pub struct Command {
     /// The number that the proposing node uses to find the waiting caller; 0 if there is none.
     #[prost(uint64, tag = "1")]
     pub request: u64,
-    #[prost(oneof = "Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 25")]
+    #[prost(oneof = "Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 25, 26, 27, 28, 29")]
     pub body: Option<Body>,
 }
 
@@ -119,12 +121,25 @@ pub enum Body {
     /// Since [`crate::level::IMPORTS`].
     #[prost(message, tag = "25")]
     Import(ImportOrder),
+    /// Since [`crate::level::HANDOVERS`], like the next two.
+    #[prost(message, tag = "26")]
+    Handover(Handover),
+    #[prost(message, boxed, tag = "27")]
+    Relay(Box<Relay>),
+    #[prost(message, boxed, tag = "28")]
+    Yield(Box<AttemptYield>),
+    /// Since [`crate::level::ACTIVE_BUILDS`].
+    #[prost(message, tag = "29")]
+    Activate(ActiveBuildRow),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LeaderStart {
     #[prost(uint64, tag = "1")]
     pub term: u64,
+    /// The leader's build. Unless [`ActiveBuildRow::admits`] it, no work starts. A sole voter names none.
+    #[prost(fixed64, optional, tag = "2")]
+    pub build: Option<u64>,
 }
 
 /// Determines which handlers may run concurrently on one key.

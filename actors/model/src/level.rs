@@ -237,3 +237,9 @@ pub const ORDERED_TRANSACTIONS: u8 = LEVEL_15;
 pub const HELD_PARTS: u8 = LEVEL_15;
 /// A named timer can be withdrawn until its leader confirms the start.
 pub const TIMER_STARTS: u8 = LEVEL_15;
+/// Running attempts stay on a leader that hands over. Nodes check this level before they create such a command.
+pub const HANDOVERS: u8 = LEVEL_15;
+/// A partition can admit only one build. Nodes check this level before they create such a command.
+pub const ACTIVE_BUILDS: u8 = LEVEL_15;
+/// A new leader starts the work that waits for code.
+pub const CODE_WAKES: u8 = LEVEL_15;

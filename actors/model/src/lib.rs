@@ -13,6 +13,7 @@
 //! - [`erasure`]: the deletion of objects and the erasure of keys
 //! - [`journal`]: the two stored forms of a journal
 //! - [`restart`]: the origin of a restarted or redriven flow
+//! - [`handover`], [`active_build`]: planned moves of a leader; the build that runs a partition
 //! - [`codec`], [`level`]: the envelope of stored values; the feature level of each rule
 //! - [`limits`], [`setting`]: limits and cluster settings
 //! - [`error`], [`causes`]: codes of public errors; the text of an error and its causes
@@ -25,6 +26,7 @@
 //! This crate uses no clock, randomness, threads or `async`.
 
 pub mod access;
+pub mod active_build;
 pub mod authorization;
 pub mod backoff;
 pub mod batch;
@@ -36,6 +38,7 @@ pub mod effect;
 pub mod erasure;
 pub mod error;
 pub mod feed;
+pub mod handover;
 pub mod hold;
 pub mod id;
 pub mod image;

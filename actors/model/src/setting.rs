@@ -116,6 +116,15 @@ pub const IMPORTED_IDS: Setting = Setting {
 };
 pub const ON: &str = "on";
 
+/// New clusters start with [`ONE_BUILD`].
+pub const PARTITION_BUILDS: Setting = Setting {
+    name: "partition_builds",
+    default: "mixed",
+    kind: Kind::Word(&["mixed", ONE_BUILD]),
+    what: "with `one`, only the build of most of a partition's voters runs its code; with `mixed`, every leader does",
+};
+pub const ONE_BUILD: &str = "one";
+
 pub const SETTINGS: &[Setting] = &[
     REPLICATION_FACTOR,
     SNAPSHOT_INTERVAL,
@@ -129,6 +138,7 @@ pub const SETTINGS: &[Setting] = &[
     JOURNAL_BYTES,
     FLOW_MEMORY,
     IMPORTED_IDS,
+    PARTITION_BUILDS,
 ];
 
 const MONTH_MS: u64 = 30 * 24 * 60 * 60 * 1000;

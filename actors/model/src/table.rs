@@ -33,6 +33,7 @@
 //! | 19 | [`Deployments`] | id | services that run elsewhere; in [`PartitionId::META`] only |
 //! | 1A | [`CrowdedMailboxes`] | service, key | – (its mailbox is at least half full) |
 //! | 1B | [`Takeovers`] | – | how far the leader has searched for the work of earlier ones |
+//! | 1C | [`ActiveBuilds`] | – | the build that runs the code |
 //! | 20 | [`AccessPolicy`] | – | whether tokens are required; this and all below in [`PartitionId::META`] only |
 //! | 21 | [`AccessTokens`] | name | a token, with the hash of its secret |
 //! | 22 | [`AuditEntries`] | class u8, seq u64 | an entry of the audit log |
@@ -287,9 +288,15 @@ table! {
     |key, _value| RowOwner::invocation(*key)
 }
 table! {
-    /// The row exists while a new leader has work of earlier ones left to find. Since
+    /// The row exists while a new leader has work of earlier ones left to find, or while the leader hands over. Since
     /// [`crate::level::PORTIONED_TAKEOVER`].
     Takeovers, 0x1B, "takeovers", () => TakeoverRow,
+    |_key, _out| {}, |_parts| { Some(()) },
+    |_key, _value| RowOwner::Discarded
+}
+table! {
+    /// The row exists while only one build may run the partition's code. Since [`crate::level::ACTIVE_BUILDS`].
+    ActiveBuilds, 0x1C, "active builds", () => crate::active_build::ActiveBuildRow,
     |_key, _out| {}, |_parts| { Some(()) },
     |_key, _value| RowOwner::Discarded
 }
@@ -853,11 +860,13 @@ pub enum TimerKind {
     Schedule = 5,
     /// Fails a part of a transaction that still waits for its key.
     KeyWait = 6,
+    /// Checks the lease of a kept attempt. The timer's completion is the number of the attempt.
+    Lease = 7,
 }
 
 impl TimerKind {
     fn from_tag(tag: u8) -> Option<Self> {
-        [Self::Start, Self::Wake, Self::Retry, Self::Expire, Self::Schedule, Self::KeyWait]
+        [Self::Start, Self::Wake, Self::Retry, Self::Expire, Self::Schedule, Self::KeyWait, Self::Lease]
             .into_iter()
             .find(|kind| *kind as u8 == tag)
     }

@@ -5,6 +5,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use abide_model::command::Next;
+use abide_model::handover::{OpenSteps, Urgency};
 use abide_model::protocol::{
     Code, Failure, Metadata, Notification, NotificationId, NotificationResult, PLACE_METADATA, PlainCommand,
     ProposeRunCompletion, RawMessage, STACK_METADATA, Suspension,
@@ -53,8 +54,8 @@ pub(crate) struct RemoteAttempt {
     /// Journal entries below this index are in the outbox.
     delivered: u32,
     rights: HandlerRights,
-    /// Completion ids of steps without a result.
-    steps: BTreeSet<u32>,
+    /// The names of the steps without a result, by completion id.
+    steps: BTreeMap<u32, String>,
     /// The journal index and success of each completion, by id. Used by protocol version 7.
     completions: BTreeMap<u32, (u32, bool)>,
 }
@@ -156,7 +157,7 @@ impl RemoteAttempt {
             is_cancelled: false,
             delivered: 0,
             rights,
-            steps: BTreeSet::new(),
+            steps: BTreeMap::new(),
             completions: BTreeMap::new(),
         };
         for (index, entry) in (0..).zip(journal) {
@@ -178,7 +179,7 @@ impl RemoteAttempt {
         if entry.code == Code::RUN
             && let Ok(run) = entry.decode::<PlainCommand>()
         {
-            self.steps.insert(run.result_completion_id);
+            self.steps.insert(run.result_completion_id, run.name);
         }
         if entry.code.is_notification()
             && let Ok(Notification { id: Some(NotificationId::Completion(id)), result }) = entry.decode()
@@ -235,7 +236,7 @@ impl RemoteAttempt {
             Code::PROPOSE_RUN_COMPLETION => {
                 let proposal: ProposeRunCompletion = message.decode().map_err(violation)?;
                 let id = proposal.result_completion_id;
-                if !self.steps.remove(&id) {
+                if self.steps.remove(&id).is_none() {
                     return Err(violation(format!("the handler sent the result of step {id}, which is not running")));
                 }
                 if wants_ack {
@@ -368,6 +369,18 @@ impl Execution for RemoteAttempt {
 
     fn runs_step(&self) -> bool {
         self.gate.is_none()
+    }
+
+    fn open_steps(&self) -> Option<OpenSteps> {
+        OpenSteps::of(self.steps.values().map(String::as_str))
+    }
+
+    /// The end of the request makes the deployment suspend after its running steps. It then receives no results, so a
+    /// node that stays waits for those steps first.
+    fn wind_down(&mut self, urgency: Urgency) {
+        if self.gate.is_none() && (urgency > Urgency::AtRest || self.steps.is_empty()) {
+            self.outbox.close();
+        }
     }
 
     fn has_begun(&self) -> bool {

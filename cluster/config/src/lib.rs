@@ -20,6 +20,7 @@ mod sql;
 mod text;
 mod tracing;
 pub mod units;
+mod upgrade;
 
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -46,6 +47,7 @@ pub use secret::Secret;
 pub use sql::*;
 pub use text::{annotated_defaults, usage};
 pub use units::ByteSize;
+pub use upgrade::Upgrade;
 
 /// The wildcard in lists of hosts and origins.
 pub const ANY: &str = "*";
@@ -327,6 +329,10 @@ pub struct Handlers {
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
     pub stuck_after: Duration,
+    /// Time for which a stopping node waits for its running steps, at most 1h. Steps that take longer run again.
+    #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
+    pub stop_wait: Duration,
     /// Code that this node does not run until an operator resumes it: `*`, `Service`, `Service/handler`,
     /// `Service/key/*` or `Service/key/handler`. It needs no quorum.
     pub paused: Vec<String>,
@@ -589,6 +595,7 @@ impl Default for Handlers {
             objects: 20_000,
             object_bytes: ByteSize::mib(64),
             stuck_after: Duration::from_secs(60),
+            stop_wait: Duration::from_secs(20),
             paused: Vec::new(),
             quarantine_keys_max: 3,
         }
@@ -787,6 +794,7 @@ impl Config {
             "cluster.replication_factor",
             "must be between 1 and 7",
         );
+        check(self.handlers.stop_wait <= Duration::from_hours(1), "handlers.stop_wait", "must be at most 1h");
         check(!self.cluster.leader_patience.is_zero(), "cluster.leader_patience", "must be longer than 0s");
         check(
             self.cluster.join.iter().all(|address| address.contains(':')),

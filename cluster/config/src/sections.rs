@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Admin, Auth, ClusterConfig, Config, Deployments, Drivers, Handlers, Ingress, LambdaConfig, Limits, Log, Peer,
-    PostgresConfig, Processors, Retention, Retry, Snapshot, Sql, Storage, Tracing,
+    PostgresConfig, Processors, Retention, Retry, Snapshot, Sql, Storage, Tracing, Upgrade,
 };
 
 /// Records a fault for the key, with the message, unless the condition holds.
@@ -95,6 +95,7 @@ sections! {
         sql, sql_mut: Sql,
         postgres, postgres_mut: PostgresConfig,
         lambda, lambda_mut: LambdaConfig,
+        upgrade, upgrade_mut: Upgrade,
     }
 }
 

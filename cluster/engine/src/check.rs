@@ -114,6 +114,9 @@ pub struct ExportIndex {
     /// Whether a running node has another program.
     #[serde(default)]
     has_other_builds: bool,
+    /// Whether no failover can return a partition to the running build. A pinned node can.
+    #[serde(default)]
+    switches_once: bool,
     /// The columns of that node's projections, by type.
     #[serde(default)]
     columns: BTreeMap<String, SinkColumns>,
@@ -269,6 +272,7 @@ pub fn export_index(engine: &Engine) -> ExportIndex {
         nodes: Some(wanted.nodes.values().filter(|node| node.state() != NodeState::Removed).count()),
         fingerprint: engine.holds().fingerprint(),
         has_other_builds: engine.holds().has_other_builds(),
+        switches_once: wanted.runs_one_build() && wanted.placements.values().all(|row| row.pinned_node().is_none()),
         columns: engine.projections().columns(),
     }
 }

@@ -11,6 +11,7 @@ mod caught_up;
 mod connect;
 mod contacts;
 mod gauges;
+mod lifecycle;
 mod lookups;
 mod names;
 mod published;
@@ -122,6 +123,7 @@ struct ClusterInner {
     names: names::OwnNames,
     space: space::SpaceState,
     leader_reports: ready::LeaderReports,
+    lifecycle: lifecycle::Lifecycle,
     /// Whether [`Cluster::check_caught_up`] has passed since the start.
     has_caught_up: AtomicBool,
     has_open_proxy: AtomicBool,
@@ -186,6 +188,7 @@ impl Cluster {
             names: names::OwnNames::default(),
             space: space::SpaceState::default(),
             leader_reports: ready::LeaderReports::default(),
+            lifecycle: lifecycle::Lifecycle::default(),
             has_caught_up: AtomicBool::new(false),
             has_open_proxy: AtomicBool::new(false),
             certificates: Mutex::default(),

@@ -9,11 +9,12 @@
 //! No output leaves before the writes that it depends on are synced. If the log or the tables fail, the outcome of all
 //! work in flight is unknown. The loop then ends with [`Fatal`], and the process must stop.
 //!
-//! The state and the rules live in six components. Each receives shared handles through its constructor and earlier
-//! components as arguments: `disk`, `replicas`, `attempts`, `requests`, `peers` and `due`. This
+//! The state and the rules live in seven components. Each receives shared handles through its constructor and earlier
+//! components as arguments: `disk`, `replicas`, `attempts`, `requests`, `handovers`, `peers` and `due`. This
 //! file holds the order of a pass and routes inputs and outputs between them.
 
 mod attempts;
+mod builds;
 #[cfg(feature = "testing")]
 mod canary;
 mod disk;
@@ -21,6 +22,7 @@ mod due;
 mod event;
 mod fatal;
 mod gauges;
+mod handovers;
 mod host;
 mod index;
 #[cfg(feature = "testing")]
@@ -38,6 +40,7 @@ mod room;
 mod rule;
 mod settings;
 mod shared;
+mod stopping;
 mod store;
 
 use std::sync::Arc;
@@ -46,6 +49,7 @@ use std::time::Duration;
 use abide_host::{Completion, HostEvent, HostHandle};
 use abide_model::command::Body;
 use abide_model::effect::Effect;
+use abide_model::handover::{CutOff, CutReason, Urgency};
 use abide_model::id::{PartitionId, ReplicaId};
 use abide_partition::{Dropped, Input, Message, Output};
 use abide_sdk::Registry;
@@ -58,13 +62,16 @@ use crate::deployments::DeploymentPublisher;
 use crate::metrics::{Completions, DriverMetrics};
 use crate::schedule::Runner;
 use attempts::{AttemptBudgets, Attempts};
-pub(crate) use attempts::{AttemptEvent, Lender, LentCollections, Loan, LoanEvent, SlotLimit, attempt_of};
+pub(crate) use attempts::{
+    AttemptEvent, KeptCommands, Lender, LentCollections, Loan, LoanEvent, SlotLimit, attempt_of,
+};
 use disk::{Disk, LogFetch, LogWriter};
 use due::Due;
 pub(crate) use event::Event;
 pub use event::{DriverHandle, Events};
 pub use fatal::Fatal;
 use gauges::Gauges;
+use handovers::Handovers;
 use host::HostQueue;
 use index::DriverIndex;
 pub use peers::Unsaved;
@@ -82,6 +89,7 @@ use room::QueueRoom;
 pub use rule::Rule;
 pub use settings::{DriverSettings, FOUNDER, Writers};
 use shared::Shared;
+pub(crate) use stopping::{StopPhase, StopReport};
 use store::DriverStore;
 
 /// Events that one pass takes from each queue, so that a flood cannot delay the fsync.
@@ -113,6 +121,7 @@ pub struct Driver {
     replicas: Replicas,
     requests: Requests,
     attempts: Attempts,
+    handovers: Handovers,
     peers: Peers,
     due: Due,
     gauges: Gauges,
@@ -147,14 +156,14 @@ impl Driver {
         registry: &Registry,
     ) -> Result<Vec<Self>, Fatal> {
         let Surroundings { events, host, cluster, frames, snapshots, lender, unsaved, deployments } = surroundings;
-        let Events { events, rooms, mail, siblings, activity } = events;
+        let Events { events, rooms, mail, siblings, activity, relayer } = events;
         let count = siblings.drivers();
         let now = Instant::now();
         let metrics = Arc::new(DriverMetrics::new(settings.partitions));
         let logs = LogWriter::start(log, count, settings.writers, &metrics);
         let queues = siblings.clone();
         let budgets = AttemptBudgets::shared(&settings, registry, count, move |driver| queues.wake(driver));
-        let shared = Shared { settings, cluster, metrics, siblings, board: StatusBoard::new(count), budgets };
+        let shared = Shared { settings, cluster, metrics, siblings, board: StatusBoard::new(count), budgets, relayer };
         let Shared { settings, cluster, metrics, .. } = &shared;
         let store = Arc::new(DriverStore::new(state));
         let state: Arc<dyn StateStore> = store.clone();
@@ -170,6 +179,7 @@ impl Driver {
                 disk: Disk::new(log, index, cluster, metrics),
                 requests: Requests::new(Completions::new(registry, &activity)),
                 attempts: Attempts::new(&shared, index, registry, lender.clone()),
+                handovers: Handovers::new(&shared),
                 peers: Peers::new(&shared, index, frames.clone(), unsaved.clone(), now),
                 due: Due::new(runner, &shared, index, now),
                 gauges: Gauges::new(cluster, metrics, now),
@@ -269,6 +279,7 @@ impl Driver {
         self.dispatch()?;
 
         // No caller waits for the rest of the pass.
+        self.handovers.advance(&mut self.replicas, &mut self.attempts)?;
         self.replicas.take_exports()?;
         self.replicas.begin_checkpoints()?;
         self.replicas.publish_meta(&self.host)?;
@@ -295,7 +306,8 @@ impl Driver {
         // Most running flows also have a caller, so a sum would count them twice.
         let accepted = self.requests.in_flight().max(self.attempts.in_flight());
         host.locality().set_load(driver, accepted + self.inputs.events.len() + host.queued_calls(driver));
-        self.peers.report_status(self.inputs.ended, &self.disk, &mut self.replicas, &self.attempts, host)
+        let is_stopping = self.inputs.ended || self.handovers.is_retiring();
+        self.peers.report_status(is_stopping, &self.disk, &mut self.replicas, &self.attempts, host)
     }
 
     fn take_events(&mut self) -> Result<(), Fatal> {
@@ -332,7 +344,8 @@ impl Driver {
         self.replicas.check_disk(&mut self.disk)?;
         self.due.pace_senders(&self.host);
         self.replicas.poll_snapshots()?;
-        self.peers.continue_retirement(&mut self.replicas)?;
+        self.handovers.tick(&mut self.replicas, &mut self.attempts, &mut self.host)?;
+        self.attempts.end_broken_relays(&mut self.replicas, &mut self.host)?;
         self.attempts.offer_turns(&self.replicas, &mut self.host)?;
         self.attempts.publish_crowding(&mut self.host);
         self.attempts.recover(&self.replicas, &mut self.host)?;
@@ -411,7 +424,14 @@ impl Driver {
             Event::Rewrite(responder) => replicas.begin_rewrite(responder, &mut self.disk)?,
             Event::Retire(done) => {
                 attempts.stop_borrowing();
-                self.peers.begin_retirement(done);
+                attempts.urge(Urgency::NoNewSteps, host);
+                self.handovers.retire(done);
+                // Report it at once, so that other nodes do not pick this one as a leader.
+                self.peers.make_status_due();
+            }
+            Event::Stopping(phase, responder) => {
+                let report = phase.run(&mut self.handovers, replicas, requests, attempts, host)?;
+                drop(responder.send(report));
             }
             Event::Stop => self.inputs.ended = true,
         }
@@ -430,7 +450,11 @@ impl Driver {
             // The sender retries, and the command could only wait meanwhile.
             PeerInput::Propose { .. } if replicas.is_stalled(disk) || replicas.is_flooded() => Ok(()),
             PeerInput::Propose { partition, command } => replicas.propose(partition, *command),
-            PeerInput::GroupChange(change) => replicas.change_group(change),
+            PeerInput::GroupChange(change) if change.transfer_to > 0 => {
+                let partition = PartitionId(change.partition);
+                self.handovers.begin(partition, change.transfer_to, replicas, &mut self.attempts, &mut self.host)
+            }
+            PeerInput::GroupChange(change) => replicas.change_members(change),
             PeerInput::Status { from, status } => {
                 self.host.handle().containment().follow_peer(from, &status.holds, &status.slow_calls);
                 peers.on_status(from, *status, replicas)
@@ -540,6 +564,7 @@ impl Driver {
             Output::Persist { .. } => unreachable!("`drain` takes all writes"),
             Output::Send(message) => peers.send(id, *message),
             Output::Effect(effect) => self.on_effect(id, effect)?,
+            Output::Observed(effect) => self.attempts.observe(effect, replicas, host)?,
             Output::ErasureBegan(erasure) => peers.record_erasure(&erasure.id, &erasure.keys),
             Output::Erased(share) => {
                 // A replica that was built from a snapshot may have missed the beginning.
@@ -552,6 +577,7 @@ impl Driver {
             Output::Leading { term } => {
                 peers.on_leader_change();
                 replicas.lead(id, term, host)?;
+                self.handovers.close_if_stopping(id, replicas, &mut self.attempts)?;
             }
             Output::Following { term, leader } => {
                 peers.on_leader_change();
@@ -571,6 +597,7 @@ impl Driver {
             Output::SendSnapshot(message) => replicas.send_snapshot(id, *message)?,
             Output::Restored { index, discard } => {
                 replicas.on_restored(id, index, discard);
+                self.attempts.break_kept(id);
                 self.forget_calls(id);
             }
             Output::Discard { generation } => replicas.on_snapshot_refused(id, generation),
@@ -591,6 +618,9 @@ impl Driver {
                 host.push_for(object, |object| HostEvent::StillQueued { object, work });
             }
             Effect::Start { invocation } => attempts.push_due(invocation),
+            // The former leader that has lent the attempt forwards these events.
+            Effect::Notify { invocation, attempt, .. } | Effect::Appended { invocation, attempt }
+                if attempts.is_borrowed(invocation, attempt) => {}
             // A shared flow must see its object at least as new as the result that it receives.
             Effect::Notify { invocation, attempt, index, entry } => {
                 attempts.refresh(invocation, replicas)?;
@@ -630,6 +660,7 @@ impl Driver {
             Effect::ScheduleDue { schedule, .. } => due.add_schedule(schedule),
             Effect::TimerFired { due: due_at, at } => due.count_fired_timer(due_at, at),
             Effect::Warn(warning) => host.handle().containment().warn(&warning, crate::clock::now()),
+            Effect::CutOff(cut_off) => report_cut_off(*cut_off, host),
             Effect::SpanEnded(span) => {
                 if let Some(tracer) = host.handle().tracer() {
                     tracer.end(*span);
@@ -665,7 +696,10 @@ impl Driver {
         for id in self.replicas.ids() {
             match self.replicas.review(id, &reports, &mut self.disk)? {
                 Review::Keep => {}
-                Review::Suspend => self.abandon(id),
+                Review::Suspend => {
+                    self.attempts.break_kept(id);
+                    self.abandon(id);
+                }
                 Review::Remove => self.remove_replica(id)?,
             }
         }
@@ -674,6 +708,7 @@ impl Driver {
 
     fn remove_replica(&mut self, id: PartitionId) -> Result<(), Fatal> {
         if let Some(generation) = self.replicas.remove(id, &mut self.disk)? {
+            self.attempts.break_kept(id);
             self.abandon(id);
             self.replicas.sweep_removed(id, generation);
             self.forget_calls(id);
@@ -691,9 +726,18 @@ impl Driver {
     /// Drops all state that depends on leading the partition, and fails its waiting requests.
     fn abandon(&mut self, id: PartitionId) {
         self.requests.abandon(id, &self.replicas, &mut self.host);
-        self.attempts.abandon(id, &self.replicas);
-        self.host.broadcast(|| HostEvent::Lost { partition: id });
+        let kept = self.attempts.abandon(id, &self.replicas);
+        self.host.broadcast(|| HostEvent::Lost { partition: id, kept: kept.clone() });
     }
+}
+
+fn report_cut_off(cut_off: CutOff, host: &HostQueue) {
+    // A stopping node logs its own steps, and a lost leader can have had thousands of attempts.
+    if cut_off.reason == CutReason::HandoverLost {
+        let target = format_args!("{}/{}", cut_off.service, cut_off.handler);
+        tracing::warn!(%target, invocation = %cut_off.invocation, "{}", cut_off.reason.sentence(None));
+    }
+    host.handle().containment().cut_offs().record(cut_off, crate::clock::now());
 }
 
 #[cfg(any(test, feature = "testing"))]

@@ -22,6 +22,7 @@
 //! | [`Validator`] | checks outside values against the types of the handlers |
 //! | [`QuotaUsage`] | measures stored bytes |
 //! | [`Compactor`] | removes erased bytes from the files of all nodes |
+//! | [`StepWait`] | lets the steps of a stopping node finish |
 
 mod access;
 mod authorize;
@@ -45,6 +46,7 @@ mod once;
 mod order;
 mod projections;
 mod read;
+mod relay;
 #[cfg(feature = "testing")]
 mod released;
 pub(crate) mod replay;
@@ -56,6 +58,7 @@ mod search;
 mod serve;
 mod snapshots;
 mod sources;
+mod stopping;
 mod transaction;
 mod usage;
 mod validate;
@@ -108,6 +111,7 @@ pub use self::search::Search;
 use self::serve::Serving;
 pub use self::snapshots::Snapshots;
 pub use self::sources::{BrokerError, Brokers, RecordHandler, SeekTarget, StoredSources, SubscriptionSources};
+pub use self::stopping::StepWait;
 pub use self::usage::QuotaUsage;
 pub use self::validate::Validator;
 use self::watch::Watches;
@@ -187,6 +191,7 @@ impl Engine {
         cluster.own_names().add_bound(&registry);
         let limiter = Limiter::new(&registry);
         let router = RequestRouter::new(registry.clone(), driver, host, partitions, cluster, peers);
+        relay::connect(&router);
         let reader = PartitionReader::new(router.clone());
         let holds = Holds::new(router.clone(), reader.clone(), registry.clone());
         let deployments = Arc::new(Deployments::new(router.clone(), reader.clone(), registry.clone()));
@@ -693,6 +698,12 @@ impl Engine {
         }
         let body = Body::Letter(LetterOrder { service: at.service.clone(), seq: at.seq, ..LetterOrder::default() });
         self.order_in(at.partition, body).await
+    }
+
+    /// Begins the wait of a stopping node for its steps.
+    #[must_use]
+    pub fn step_wait(&self) -> StepWait {
+        StepWait::begin(self.0.router.clone())
     }
 
     /// Sends a command to the partition's leader and waits for its answer.

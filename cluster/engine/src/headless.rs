@@ -17,6 +17,7 @@ use abide_storage::{CommitOutcome, LogStore, MemLog, MemState};
 use crate::cluster::Cluster;
 use crate::driver::{Driver, DriverHandle, DriverSettings, Events, FOUNDER, Fatal, Surroundings, Writers};
 use crate::engine::Engine;
+use crate::membership::join;
 use crate::request::{InvokeRequest, Retention};
 
 const RETENTION: Retention = Retention { completed_ms: 60_000, journal_ms: 0, workflow_ms: 60_000 };
@@ -113,6 +114,7 @@ impl Signup {
 pub(crate) fn settings(partitions: u32, overlay_bytes: usize) -> DriverSettings {
     DriverSettings {
         start: 1,
+        build: 0,
         partitions,
         node: FOUNDER,
         meta: false,
@@ -213,7 +215,7 @@ impl Headless {
             ..NodeInfo::default()
         };
         let mut changes = engine.cluster().changes();
-        crate::membership::join::found(engine, "cl_test", engine.partitions(), info, 3).await.unwrap();
+        join::found(engine, "cl_test", engine.partitions(), info, 3, join::PartitionBuilds::Mixed).await.unwrap();
         while !engine.cluster().is_alone() {
             changes.changed().await.unwrap();
         }

@@ -1,5 +1,6 @@
 //! The inputs and outputs of a partition.
 
+use abide_model::active_build::ActiveBuildRow;
 use abide_model::command::{Command, Deliver, OutboxAck};
 use abide_model::effect::Effect;
 use abide_model::erasure::{Erasure, KeySelection};
@@ -70,6 +71,10 @@ pub enum Input {
     Yield(bool),
     /// Forces a log write, to measure the disk's latency.
     Probe,
+    /// Makes a leader record the active build. A [fenced](crate::Partition::is_fenced) one then tries to start again.
+    Activate(ActiveBuildRow),
+    /// Sets whether this replica emits [`Output::Observed`].
+    Observe(bool),
 }
 
 /// An action for the shell. Outputs must be executed in order.
@@ -108,6 +113,8 @@ pub enum Output {
     },
     /// Emitted only by a leader, for entries of its own term.
     Effect(Effect),
+    /// An effect of another leader's entry on a running attempt, which this node may have kept.
+    Observed(Effect),
     /// The backup must record this erasure before any later entry. Emitted by every replica.
     ErasureBegan(Box<Erasure>),
     /// The tables hold no more data of these keys, so the node must drop its copies. Emitted by every replica.

@@ -3,6 +3,7 @@
 //! Each submodule has one job, and owns the part of the state that the job needs.
 
 mod apply;
+mod build;
 mod changes;
 mod cut;
 mod election;
@@ -18,6 +19,7 @@ mod trim;
 use std::collections::VecDeque;
 
 use abide_machine::{DecodedFlow, ErasureIndex, Machine};
+use abide_model::active_build::ActiveBuildRow;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::WRITE_BYTES_SOFT_MAX;
 use abide_model::table::{Applied, AppliedRow};
@@ -77,6 +79,10 @@ pub struct Partition {
     /// The [`object_hash`] of each object whose row was written since the last collection. `None` while no client
     /// watches.
     changed: Option<Vec<u64>>,
+    /// A copy of the stored row.
+    active_build: ActiveBuildRow,
+    /// See [`Input::Observe`].
+    observes: bool,
 }
 
 impl Partition {
@@ -128,7 +134,10 @@ impl Partition {
             finished,
             hashes: VecDeque::new(),
             changed: None,
+            active_build: ActiveBuildRow::default(),
+            observes: false,
         };
+        opened.load_active_build()?;
         opened.remember_results();
         Ok(opened)
     }
@@ -154,6 +163,8 @@ impl Partition {
             Input::Cut { number } => self.cuts.observe(number),
             Input::Yield(yields) => self.election.set_yields(yields),
             Input::Probe => self.log.request_probe(),
+            Input::Activate(row) => self.activate(row),
+            Input::Observe(observes) => self.observes = observes,
             Input::Transfer { replica } if self.is_writing() => self.send_timeout_now(replica),
             Input::Receive(message) => self.receive(message),
             other => self.waiting.push_back(other),
@@ -233,7 +244,7 @@ impl Partition {
     /// Returns the term in which this replica leads, once its tables are complete ([`Output::Leading`]).
     #[must_use]
     pub fn leading(&self) -> Option<u64> {
-        self.leadership.as_ref().filter(|leadership| leadership.started).map(|leadership| leadership.term)
+        self.leadership.as_ref().filter(|leadership| leadership.is_started()).map(|leadership| leadership.term)
     }
 
     #[must_use]
@@ -359,6 +370,8 @@ impl Partition {
                 | Input::Cut { .. }
                 | Input::Yield(_)
                 | Input::Probe
+                | Input::Activate(_)
+                | Input::Observe(_)
                 | Input::Withdraw => unreachable!("these inputs are never queued"),
             }
         }

@@ -41,6 +41,8 @@ pub struct PartitionSettings {
     pub bounds: Bounds,
     /// Capacity of the cache of finished flows; 0 disables it.
     pub finished_bytes: usize,
+    /// The fingerprint of this node's handlers, or 0 if it has none.
+    pub build: u64,
 }
 
 /// Size limits for outgoing messages. Only simulations change them.
@@ -72,6 +74,7 @@ impl PartitionSettings {
             entry_cache_bytes: 256 << 10,
             bounds: Bounds::REAL,
             finished_bytes: 1 << 20,
+            build: 0,
         }
     }
 

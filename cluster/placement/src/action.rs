@@ -31,12 +31,21 @@ pub struct PlanLimits {
     pub transfers_max: usize,
     /// Minimum age of a leadership before a non-urgent transfer.
     pub settle_ms: u64,
+    /// Maximum age of a leadership at which a replica still stays for the running steps of its node.
+    pub keep_ms: u64,
     /// Maximum placement changes per plan.
     pub places_max: usize,
 }
 
 impl Default for PlanLimits {
     fn default() -> Self {
-        Self { joining_max: 2, caught_up_entries: 1_000, transfers_max: 2, settle_ms: 10_000, places_max: 64 }
+        Self {
+            joining_max: 2,
+            caught_up_entries: 1_000,
+            transfers_max: 2,
+            settle_ms: 10_000,
+            keep_ms: 600_000,
+            places_max: 64,
+        }
     }
 }

@@ -72,6 +72,11 @@ impl<'a> PlanContext<'a> {
         self.seen.alive.get(&node).is_some_and(|liveness| liveness.slow)
     }
 
+    pub(crate) fn has_active_build(&self, partition: PartitionId, node: NodeId) -> bool {
+        let active = self.seen.groups.get(&partition).map_or(0, |group| group.active_build);
+        active == 0 || self.seen.alive.get(&node).is_some_and(|liveness| liveness.build == active)
+    }
+
     pub(crate) fn can_lead(&self, group: &GroupSeen, replica: ReplicaId) -> bool {
         group.voters.contains(&replica) && self.is_open(replica.node) && self.is_caught_up(group, replica)
     }

@@ -9,7 +9,10 @@
 //! | otherwise | none |
 //!
 //! The target must be a reachable, caught-up voter on an active node. A voter with a slow disk is the last resort, and
-//! only for leaving a node that is not active. Leaders on a slow disk transfer leadership by themselves.
+//! only for leaving a node that is not active. So is a voter without the partition's active build, unless it is pinned.
+//! Leaders on a slow disk transfer leadership by themselves.
+//!
+//! No leader moves for balance during a rollout, because the next stop would move it again.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +74,8 @@ impl LeaderCounts {
         let to = successors.into_iter().min_by_key(|successor| {
             let open = cx.is_open(successor.node);
             let slow = cx.is_slow(successor.node);
-            (!open, slow, Some(successor.node) != pinned, self.on(successor.node), *successor)
+            let has_build = cx.has_active_build(partition, successor.node);
+            (!open, !has_build, slow, Some(successor.node) != pinned, self.on(successor.node), *successor)
         })?;
         self.moved(partition, leader.node, to.node);
         Some(Action::Transfer { partition, leader: leader.node, to })
@@ -122,7 +126,9 @@ pub(crate) fn transfers(cx: &PlanContext<'_>, busy: &BTreeSet<PartitionId>, lead
         false
     });
     free.remove(&PartitionId::META);
-    balance(cx, free, leads, left, &mut actions);
+    if !cx.seen.alive.values().any(|liveness| liveness.in_rollout) {
+        balance(cx, free, leads, left, &mut actions);
+    }
     actions
 }
 
@@ -153,10 +159,12 @@ fn balance(
     actions: &mut Vec<Action>,
 ) {
     // The leader and its possible successors, by partition.
-    let mut moves: BTreeMap<PartitionId, (ReplicaId, Vec<ReplicaId>)> = free
-        .into_iter()
-        .map(|(partition, (group, leader))| (partition, (leader, fast_successors(cx, partition, group, leader))))
-        .collect();
+    let mut moves = Moves::new();
+    for (partition, (group, leader)) in free {
+        let mut successors = fast_successors(cx, partition, group, leader);
+        successors.retain(|successor| cx.has_active_build(partition, successor.node));
+        moves.insert(partition, (leader, successors));
+    }
     while left > 0 {
         let pair = || two_hops(&moves, leads).or_else(|| swap(&moves, leads));
         let chain = direct(&moves, leads).or_else(|| if left >= 2 { pair() } else { None });

@@ -10,7 +10,7 @@ use crate::context::PlanContext;
 use crate::leaders::{self, LeaderCounts};
 use crate::members::{self, MembershipStep};
 use crate::spread::{self, ReplicaCounts};
-use crate::{Action, PlanLimits, Seen, Wanted, target};
+use crate::{Action, GroupSeen, PlanLimits, Seen, Wanted, target};
 
 /// Returns the next steps, or none if the cluster is settled or blocked. The meta leader calls this periodically.
 #[must_use]
@@ -75,6 +75,17 @@ fn place(cx: &PlanContext<'_>, busy: &mut BTreeSet<PartitionId>) -> Vec<Action> 
     actions
 }
 
+/// Returns whether a replica for which `stays` is false still serves running steps. They would be cut off without it.
+fn drops_running_steps(
+    cx: &PlanContext<'_>,
+    partition: PartitionId,
+    group: &GroupSeen,
+    stays: impl Fn(&ReplicaId) -> bool,
+) -> bool {
+    let is_keeping = |replica: &ReplicaId| cx.seen.keeping.contains(&(partition, *replica));
+    group.leader_since_ms < cx.limits.keep_ms && group.members().any(|replica| is_keeping(&replica) && !stays(&replica))
+}
+
 /// Plans membership steps and marks their groups busy. Returns whether all groups are settled.
 fn change_members(
     cx: &PlanContext<'_>,
@@ -99,6 +110,13 @@ fn change_members(
         };
         let step = members::step(cx, partition, row, (group, leader));
         settled &= step == MembershipStep::Settled;
+        if let MembershipStep::Change { voters, learners } = &step
+            && drops_running_steps(cx, partition, group, |replica| {
+                voters.contains(replica) || learners.contains(replica)
+            })
+        {
+            continue;
+        }
         let (voters, learners) = match step {
             MembershipStep::Settled | MembershipStep::Wait => continue,
             MembershipStep::Join { voters, learners } => {

@@ -11,6 +11,8 @@ pub struct Seen {
     pub alive: BTreeMap<NodeId, Liveness>,
     /// The reported groups, including meta.
     pub groups: BTreeMap<PartitionId, GroupSeen>,
+    /// The replicas whose nodes still finish steps that they began as leaders.
+    pub keeping: BTreeSet<(PartitionId, ReplicaId)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,6 +24,10 @@ pub struct Liveness {
     pub slow: bool,
     /// The number of its drivers, or 0 if it is unknown.
     pub drivers: usize,
+    /// The fingerprint of its handlers, or 0.
+    pub build: u64,
+    /// Whether it is stopping, or has just stopped or restarted. The next node may follow.
+    pub in_rollout: bool,
 }
 
 /// A leader's report about its group. If several replicas claim leadership, the highest term wins.
@@ -43,6 +49,8 @@ pub struct GroupSeen {
     pub last_index: u64,
     /// The leader's applied index, at which the group had these members.
     pub applied_index: u64,
+    /// The only build that may lead without a pin, or 0 for any.
+    pub active_build: u64,
     pub progress: BTreeMap<ReplicaId, ReplicaProgress>,
 }
 

@@ -74,7 +74,13 @@ impl ModelCluster {
             joined,
             transfers: 0,
         };
-        let found = FoundCluster { cluster_id: "c".into(), partitions, node: 1, info: Some(info(1, "")) };
+        let found = FoundCluster {
+            cluster_id: "c".into(),
+            partitions,
+            node: 1,
+            info: Some(info(1, "")),
+            runs_one_build: false,
+        };
         assert_eq!(world.order(MetaAction::Found(found)), Answer::Done);
         let first = ReplicaId::first(NodeId(1));
         for partition in (0..partitions).map(PartitionId).chain([PartitionId::META]) {
@@ -172,7 +178,7 @@ impl ModelCluster {
         let liveness = |(node, silent): (&NodeId, &u64)| {
             let slow = self.slow.contains(node);
             let drivers = self.drivers.get(node).copied().unwrap_or_default();
-            (*node, Liveness { alive: *silent == 0, silent_ms: *silent, slow, drivers })
+            (*node, Liveness { alive: *silent == 0, silent_ms: *silent, slow, drivers, ..Liveness::default() })
         };
         let groups = self.groups.iter().map(|(partition, group)| {
             let replicas = group.voters.iter().chain(&group.learners).filter(|replica| Some(**replica) != group.leader);
@@ -190,11 +196,12 @@ impl ModelCluster {
                 first_index: 1,
                 last_index: group.last,
                 applied_index: group.last,
+                active_build: 0,
                 progress: progress.collect(),
             };
             (*partition, seen)
         });
-        Seen { alive: self.silent.iter().map(liveness).collect(), groups: groups.collect() }
+        Seen { alive: self.silent.iter().map(liveness).collect(), groups: groups.collect(), ..Seen::default() }
     }
 
     pub(crate) fn plan(&self) -> Vec<Action> {

@@ -7,7 +7,7 @@ use abide_model::hold::HoldsRow;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::level;
 use abide_model::scope_rule::ScopeRulesRow;
-use abide_model::setting::Setting;
+use abide_model::setting::{ONE_BUILD, PARTITION_BUILDS, Setting};
 use abide_model::subscription::SubscriptionsRow;
 use abide_model::table::{
     AccessPolicy, AccessTokens, Cluster, ClusterRow, DeploymentRow, Deployments, Holds, NodeRow, Nodes, PlacementRow,
@@ -57,6 +57,12 @@ impl Wanted {
             scope_rules: view.get::<ScopeRules>(&())?.unwrap_or_default(),
             subscriptions: view.get::<Subscriptions>(&())?.unwrap_or_default(),
         }))
+    }
+
+    /// Returns whether only one build runs the code of each partition.
+    #[must_use]
+    pub fn runs_one_build(&self) -> bool {
+        self.settings.get(PARTITION_BUILDS.name).is_some_and(|value| value == ONE_BUILD)
     }
 
     #[must_use]

@@ -5,6 +5,7 @@ mod lambda;
 mod removal;
 mod removed;
 mod replaced;
+mod superseded;
 
 use std::collections::BTreeMap;
 
@@ -120,6 +121,8 @@ async fn register(
             }
             document.info.push(notice);
         }
+    } else {
+        document.info.extend(superseded::notices(&admin.engine.deployed().list(), &document));
     }
     // Restate's command reads 200 as "already registered", also in a dry run.
     let status = if known && !is_v2 { StatusCode::OK } else { StatusCode::CREATED };
@@ -148,11 +151,22 @@ async fn change(
         overwrite: body.overwrite,
         dry_run: body.dry_run,
     };
-    let before: Vec<_> = admin.engine.registry().services().filter(|code| code.descriptor().version == id).collect();
-    let rows = admin.engine.deployed().list();
-    let Registered { id, row, .. } = admin.engine.deployed().change(&id, change).await?;
+    let services = admin.engine.registry().services();
+    let before: Vec<_> = services.filter(|code| body.activate || code.descriptor().version == id).collect();
+    let deployed = admin.engine.deployed();
+    let rows = deployed.list();
+    let Registered { id, row, .. } =
+        if body.activate { deployed.activate(&id, change).await? } else { deployed.change(&id, change).await? };
     let mut document = admin.document(&id, &row, client);
     document.info = removed::notices(&before, &document);
+    if body.activate {
+        for notice in replaced::overrides(&rows, &row) {
+            if !body.dry_run {
+                tracing::warn!(deployment = id, "{}", notice.message);
+            }
+            document.info.push(notice);
+        }
+    }
     document.info.extend(replaced::protocol(&rows, &id, &row));
     document.info.extend(ignored::notices(&row, &BTreeMap::new()));
     document.info.extend(lambda::notice(&row));

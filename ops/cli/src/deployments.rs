@@ -31,7 +31,7 @@ pub(crate) enum DeploymentsCommand {
         /// The deployment id.
         id: String,
     },
-    /// Change a deployment's address or request options. The routing of new invocations does not change.
+    /// Change a deployment's address or request options, or switch back to it.
     Update(Update),
     /// Remove a deployment.
     Remove {
@@ -98,6 +98,9 @@ pub(crate) struct Update {
     /// Allow the deployment to drop services and handlers. Invocations that need them fail until they return.
     #[arg(long)]
     overwrite: bool,
+    /// Send new invocations of its services to this deployment again.
+    #[arg(long)]
+    activate: bool,
 }
 
 fn pair(text: &str) -> Result<(String, String), String> {
@@ -123,9 +126,7 @@ pub(crate) fn run(context: &CliContext, command: DeploymentsCommand) -> Result<(
             };
             let found = context.admin.request_with::<Deployment>(&Method::POST, &path, &body)?;
             if found.created_at.is_some() {
-                let text =
-                    format!("already registered as {}; use --force to discover its services again\n", clean(&found.id));
-                return context.output.result(&found, |_| text);
+                return context.output.result(&found, |_| already_registered(&found));
             }
             context.output.note(preview(&found, &context.output.style()).trim_end());
             context.output.confirm("Register these services?")?;
@@ -145,6 +146,7 @@ pub(crate) fn run(context: &CliContext, command: DeploymentsCommand) -> Result<(
                 use_http_11: update.use_http_11,
                 credentials: update.credentials,
                 overwrite: update.overwrite,
+                activate: update.activate,
                 dry_run: true,
             };
             let found = context.admin.request_with::<Deployment>(&Method::PATCH, &path, &body)?;
@@ -218,10 +220,16 @@ fn preview(found: &Deployment, style: &Style) -> String {
         let name = clean(&service.service.name);
         out.push_str(&format!("  {kind} {name}: {} ({})\n", change(service), handlers.join(", ")));
     }
-    for notice in &found.info {
-        out.push_str(&format!("{}\n", clean(&notice.message)));
-    }
-    out
+    out + &notices(found)
+}
+
+fn already_registered(found: &Deployment) -> String {
+    let id = clean(&found.id);
+    format!("already registered as {id}; use --force to discover its services again\n{}", notices(found))
+}
+
+fn notices(found: &Deployment) -> String {
+    found.info.iter().map(|notice| clean(&notice.message) + "\n").collect()
 }
 
 const LIST: &[TableColumn] = &[
@@ -279,7 +287,7 @@ fn describe(found: &Deployment, style: &Style) -> String {
 mod tests {
     use std::time::SystemTime;
 
-    use abide_api::{Handler, Service, ServiceKind};
+    use abide_api::{DeploymentNotice, Handler, Service, ServiceKind};
 
     use super::*;
 
@@ -305,6 +313,13 @@ mod tests {
             let expected = format!("http://cart:9080\n  object Cart: {expected} (add, show)\n");
             assert_eq!(preview(&cart(current), &PLAIN), expected);
         }
+    }
+
+    #[test]
+    fn repeated_registration_prints_its_notices() {
+        let info = vec![DeploymentNotice { message: "Warning: calls go to dp_3.".into() }];
+        let text = already_registered(&Deployment { info, ..cart(Some("dp_3")) });
+        assert!(text.starts_with("already registered as dp_2;") && text.ends_with("\nWarning: calls go to dp_3.\n"));
     }
 
     #[test]

@@ -15,6 +15,7 @@ mod ports;
 mod runtimes;
 mod second_cluster;
 mod start;
+mod stop;
 mod subscriptions;
 #[cfg(not(feature = "otlp"))]
 mod without_otlp;
@@ -22,7 +23,7 @@ mod without_otlp;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use abide_engine::client::LocalTransport;
 use abide_engine::config::{Config, ConfigError};
@@ -43,12 +44,12 @@ use abide_peer::Peers;
 use abide_sdk::{Client, Registry};
 use abide_storage::{DataDir, DataDirError, FolderLineage, StorageError};
 use tokio::task::JoinHandle as TaskHandle;
-use tokio::time::{sleep, timeout};
 
 use self::certificates::ListenerCertificates;
 pub use self::last_words::quarantine_crashes;
 use self::ports::ListenAddresses;
 use self::runtimes::{BackgroundRuntime, Runtimes};
+pub use self::stop::StopOutcome;
 #[cfg(not(feature = "otlp"))]
 use self::without_otlp::{ExportThread, Exporter};
 use crate::log_level;
@@ -59,24 +60,6 @@ pub const EXIT_FATAL: i32 = 70;
 pub const EXIT_REMOVED: u8 = 69;
 /// Exit code after [`StopOutcome::Unsaved`].
 pub const EXIT_UNSAVED: u8 = 74;
-/// Time that a stopping node allows for transferring its leaderships.
-const RETIRE_TIME: Duration = Duration::from_secs(3);
-/// Time that requests in flight have to finish once the listeners close.
-const DRAIN_TIME: Duration = Duration::from_secs(5);
-/// Further time for each of background tasks, handler threads and peers to end before the node abandons them.
-const ABANDON_TIME: Duration = Duration::from_millis(300);
-/// Time that the collector has for the last spans. It shrinks to [`ABANDON_TIME`] after a slow stop.
-const FLUSH_TIME: Duration = Duration::from_secs(3);
-
-// Docker kills a container 10 s after SIGTERM. One second remains for the last checkpoint.
-const _: () = assert!(RETIRE_TIME.as_millis() + DRAIN_TIME.as_millis() + 3 * ABANDON_TIME.as_millis() <= 9_000);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StopOutcome {
-    Complete,
-    /// The last cut of a single node failed, so only its data folder has the newest changes.
-    Unsaved,
-}
 
 /// The node was permanently removed from its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -204,6 +187,7 @@ pub struct Node {
     addresses: ListenAddresses,
     certificates: ListenerCertificates,
     shutdown_delay: Duration,
+    stop_wait: Duration,
     /// The listeners and background tasks.
     tasks: Vec<TaskHandle<()>>,
     runtimes: Runtimes,
@@ -319,47 +303,6 @@ impl Node {
     /// stay in use.
     pub fn reload_certificates(&self) {
         self.peers.reload_certificates();
-    }
-
-    /// Stops the node and blocks until its state is written.
-    ///
-    /// Health checks fail at once. The node keeps serving for `ingress.shutdown_delay` and transfers its leaderships
-    /// meanwhile. It then closes the listeners and drains the requests in flight. A single node saves a last cut.
-    pub fn stop(self) -> StopOutcome {
-        let was_ready = self.health.phase() == Phase::Ready;
-        let delay = if was_ready { self.shutdown_delay } else { Duration::ZERO };
-        let begun = Instant::now();
-        self.health.enter(Phase::Stopping);
-        let retired = self.driver.retire();
-        self.runtimes.listeners.handle().block_on(async {
-            // If the leadership transfer times out, the other replicas hold an election.
-            let _ = tokio::join!(timeout(RETIRE_TIME, retired), sleep(delay));
-            self.stop.request();
-            if let Some(backups) = &self.backups {
-                backups.begin_stop(was_ready);
-            }
-            let ended = async {
-                for task in self.tasks {
-                    // The panic hook has already reported a failed task.
-                    let _ = task.await;
-                }
-            };
-            if timeout(DRAIN_TIME + ABANDON_TIME, ended).await.is_err() {
-                tracing::warn!("abandoning background tasks that did not stop in time");
-            }
-        });
-        self.host.stop();
-        let outcome = self.backups.map_or(StopOutcome::Complete, backups::NodeBackups::finish);
-        self.driver.stop();
-        if self.runtimes.peers.handle().block_on(async { timeout(ABANDON_TIME, self.peers.stop()).await }).is_err() {
-            tracing::warn!("abandoning connections to other nodes that did not close in time");
-        }
-        self.driver_threads.join();
-        if let Some(exporter) = self.exporter {
-            let left = (RETIRE_TIME.max(delay) + DRAIN_TIME).saturating_sub(begun.elapsed());
-            exporter.flush(left.clamp(ABANDON_TIME, FLUSH_TIME));
-        }
-        outcome
     }
 }
 

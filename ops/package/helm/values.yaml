@@ -60,6 +60,9 @@ env: []
 
 # Time for load balancers to drop a pod before it gets SIGTERM.
 preStopSeconds: 5
+# Time for which a stopping node waits for its running steps. Set it here instead of `handlers.stop_wait`, so that the pod's grace
+# period grows with it.
+stopWaitSeconds: 20
 
 # Whether nodes derive their threads, and the partitions of a new cluster, from the CPU request instead of the host's processors.
 # `auto` is true for a new release, and keeps the behaviour of an installed one. An existing cluster always keeps its partitions.

@@ -196,7 +196,7 @@ pub mod config {
     pub use abide_node::config::{
         Admin, Auth, ByteSize, ClusterConfig, ConfigError, Deployments, Drivers, Fault, Handlers, Ingress, Jwt,
         LambdaConfig, Limits, Log, OnMaxAttempts, Peer, PostgresConfig, Processors, Retention, Retry, Secret, Snapshot,
-        Sql, StartupRestore, Storage, Tls, Tracing,
+        Sql, StartupRestore, Storage, Tls, Tracing, Upgrade,
     };
 }
 

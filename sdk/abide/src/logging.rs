@@ -20,6 +20,8 @@ use ids::IdFormatter;
 /// The environment variable with the log filter, for example `info` or `warn,abide_peer=debug`.
 const VARIABLE: &str = "RUST_LOG";
 const DEFAULT: LevelFilter = LevelFilter::WARN;
+/// Logs what a stopping node waits for. Without that line, an operator sees a hang and cuts off the steps.
+const STOP_TARGET: &str = "abide_engine::engine::stopping";
 /// Dependencies whose level is capped under `debug` and `trace`, because their details are irrelevant to the node.
 const QUIET_DEPENDENCIES: [&str; 12] = [
     "actix",
@@ -96,7 +98,8 @@ fn without_invocation_span(filter: &Targets) -> Targets {
 pub(crate) fn node_filter(setting: &str) -> Result<Targets, String> {
     let mut filter = Targets::new().with_default(DEFAULT);
     if setting.is_empty() {
-        return Ok(abide_node::environment(VARIABLE).and_then(|text| text.parse().ok()).unwrap_or(filter));
+        let from_environment = abide_node::environment(VARIABLE).and_then(|text| text.parse().ok());
+        return Ok(from_environment.unwrap_or_else(|| filter.with_target(STOP_TARGET, LevelFilter::INFO)));
     }
     // The parser of `Targets` would read a misspelled level as a module name and silence the log.
     let parse = |level: &str| {

@@ -148,7 +148,8 @@ impl ServerBuilder {
     }
 
     /// Names this release of the program, for example by its version or commit. The UI, `abide cluster status` and the
-    /// metric `abide_release_info` show the name for each node. It does not affect which code runs an invocation.
+    /// metric `abide_release_info` show the name for each node. Nodes with different names count as different builds,
+    /// even if they run the same file.
     ///
     /// The name is trimmed. The node refuses to start if it has more than 64 bytes or a control character.
     #[must_use]
@@ -263,8 +264,7 @@ impl ServerBuilder {
 
     fn run(self, config: &Config, flags: &[OsString], mut logging: Logging) -> ExitCode {
         let console = Console(config.log().format);
-        let mut supervisor = match quarantine_crashes().and_then(|()| Supervisor::listen(config.ingress.shutdown_delay))
-        {
+        let mut supervisor = match quarantine_crashes().and_then(|()| Supervisor::listen(config)) {
             Ok(supervisor) => supervisor,
             Err(error) => {
                 console.error(format!("cannot install signal handlers: {error}"));
@@ -310,7 +310,7 @@ impl ServerBuilder {
                 }
             }
         });
-        let outcome = running.0.stop();
+        let outcome = running.0.stop_or_hurry(&supervisor.hurry);
         match removed {
             None if outcome == StopOutcome::Unsaved => ExitCode::from(EXIT_UNSAVED),
             None => ExitCode::SUCCESS,
@@ -439,7 +439,8 @@ impl Running {
         self.0.removed().await
     }
 
-    /// Stops the node after `ingress.shutdown_delay`. Requests in flight get up to 5 s to finish.
+    /// Stops the node after `ingress.shutdown_delay`. Running steps get `handlers.stop_wait` to finish, and requests in
+    /// flight up to 5 s.
     pub async fn stop(self) {
         blocking(move || self.0.stop()).await;
     }

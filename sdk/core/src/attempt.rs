@@ -42,6 +42,7 @@ use std::task::{Context, Poll};
 use abide_model::collection::StoredCollections;
 use abide_model::command::Next;
 use abide_model::error::{JOURNAL_MISMATCH, STATE_MISMATCH, TOO_LARGE};
+use abide_model::handover::{OpenSteps, Urgency};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::RESULT_BYTES_MAX;
 use abide_model::protocol::{Failure, RawMessage};
@@ -169,6 +170,16 @@ pub trait Execution {
     fn runs_step(&self) -> bool {
         true
     }
+
+    /// Returns the steps that another attempt would repeat.
+    #[doc(hidden)]
+    fn open_steps(&self) -> Option<OpenSteps> {
+        None
+    }
+
+    /// Restricts the start of further steps, so that the attempt can end. Call it before each poll from then on.
+    #[doc(hidden)]
+    fn wind_down(&mut self, _urgency: Urgency) {}
 
     /// Returns whether code has started the invocation, which pins it to that version.
     fn has_begun(&self) -> bool {
@@ -449,6 +460,14 @@ impl Execution for Attempt {
 
     fn runs_step(&self) -> bool {
         self.replay.borrow().runs_step()
+    }
+
+    fn open_steps(&self) -> Option<OpenSteps> {
+        self.replay.borrow().open_steps()
+    }
+
+    fn wind_down(&mut self, urgency: Urgency) {
+        self.replay.borrow_mut().wind_down(urgency);
     }
 
     fn salvage(&mut self) -> Vec<RawMessage> {

@@ -5,6 +5,7 @@ pub(crate) mod basket;
 pub(crate) mod book;
 pub(crate) mod deployment;
 pub(crate) mod feed;
+mod haul;
 pub(crate) mod member;
 pub(crate) mod meter;
 mod observed;
@@ -39,6 +40,7 @@ pub(crate) fn registry(build: Build, scenario: Scenario) -> abide::Registry {
         Build::Old => changed.bind::<wallet::Wallet>().bind::<member::old::Member>(),
         Build::New => changed.bind::<wallet::Wallet>().bind::<member::new::Member>(),
     };
+    let changed = if scenario.moves.is_some() { changed.bind::<haul::Haul>() } else { changed };
     let native = changed
         .bind::<bank::Account>()
         .bind::<bank::Counter>()

@@ -18,6 +18,7 @@ use crate::app::basket::{BasketContents, Build, POINTS_PER_PURCHASE, Receipt};
 use crate::app::scripts::any_key;
 use crate::canary::Canary;
 use crate::monitor::Monitor;
+use crate::moves::PlannedMoves;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 use crate::violation::{Check, Invariant, check};
@@ -81,7 +82,11 @@ impl Deploys<'_> {
     }
 
     async fn switch_builds(&self, until: Instant) {
-        let Self { scenario, cluster, .. } = self;
+        let Self { scenario, cluster, monitor } = *self;
+        if let Some(plan) = scenario.moves {
+            let moves = PlannedMoves { scenario, plan, cluster, monitor };
+            return Box::pin(moves.run(until)).await;
+        }
         let mut rng = Rng::stream(scenario.seed, "deploys");
         let mut upgraded = BTreeSet::new();
         while Instant::now() < until {

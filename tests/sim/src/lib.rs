@@ -15,6 +15,7 @@
 //! | `storm`, `membership` | faults of processes, links and clocks; lost disks and changes of members |
 //! | `pauses` | pauses and resumes handlers, with its checks |
 //! | `deploys` | switches between two builds of the handlers, with its checks |
+//! | `moves`, `reruns`, `builds` | planned moves, graceful restarts and rollouts; checks of repeated steps and of the active build |
 //! | `monitor` | hooks that observe the nodes and inject faults into disks and frames |
 //! | `history`, `consensus`, `steps`, `holders` | checks of committed entries, of raft messages, of running steps and of limits |
 //! | `model` | the reference interpreter of committed entries |
@@ -26,6 +27,7 @@ mod app;
 mod audit;
 mod backup;
 mod books;
+mod builds;
 mod canary;
 mod clients;
 mod consensus;
@@ -38,11 +40,13 @@ mod membership;
 mod mixed;
 mod model;
 mod monitor;
+mod moves;
 mod operator;
 mod pauses;
 mod progress;
 mod projections;
 mod queries;
+mod reruns;
 mod rng;
 mod run;
 mod scenario;
@@ -56,5 +60,5 @@ mod workload;
 pub use canary::Canary;
 pub use counts::EventCounts;
 pub use mixed::run_mixed;
-pub use run::{SeedReport, aim, has_transactions, run, run_with_drivers};
+pub use run::{SeedReport, aim, has_transactions, run, run_planned, run_with_drivers};
 pub use violation::{Invariant, Violation};

@@ -47,6 +47,9 @@ struct SimArguments {
         conflicts_with_all = ["canary", "keep", "drivers", "transactions"]
     )]
     mix: Option<FeatureMix>,
+    /// Add planned moves of leaders, graceful restarts and rolling deploys to every seed
+    #[arg(long, conflicts_with_all = ["canary", "keep", "drivers", "transactions", "mix"])]
+    planned: bool,
     /// Nodes of a mixed run, instead of a random number
     #[arg(long, requires = "mix", value_parser = clap::value_parser!(u8).range(1..=5))]
     nodes: Option<u8>,
@@ -105,6 +108,7 @@ fn run_seed(arguments: &SimArguments, seed: u64) -> SeedReport {
     let (report, flag) = match (arguments.canary, arguments.keep) {
         (Some(canary), _) => (sim::aim(seed, canary, true), format!(" --canary {}", canary.name())),
         (None, Some(canary)) => (sim::aim(seed, canary, false), format!(" --keep {}", canary.name())),
+        (None, None) if arguments.planned => (sim::run_planned(seed), " --planned".to_owned()),
         (None, None) => match (arguments.mix, arguments.drivers) {
             (Some(mix), _) => {
                 let nodes = arguments.nodes.map(|count| format!(" --nodes {count}")).unwrap_or_default();

@@ -10,6 +10,7 @@ mod compare;
 mod edit;
 mod end;
 mod erasure;
+mod handover;
 pub(crate) mod index;
 mod initial;
 mod keep;
@@ -32,11 +33,13 @@ mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use abide_model::active_build::ActiveBuildRow;
 use abide_model::collection::CollectionId;
 use abide_model::command::{
     Access, Attach, Body, Command, Deliver, Entry, Form, Holder, Invoke, OutboxBody, OutboxMessage, Outcome, Response,
     Sink, Target,
 };
+use abide_model::handover::LeaseRow;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, ScheduleId};
 use abide_model::permit::{LimitId, PermitClaim};
 use abide_model::protocol::{Code, Failure, Input, Notification, NotificationId, NotificationResult, Value, Void};
@@ -54,7 +57,7 @@ use permit::LimitModel;
 use promise::PromiseModel;
 pub(crate) use schedule::ScheduleModel;
 use ticket::TicketChange;
-use timer::Timer;
+use timer::{LEASE, Timer};
 use unique::UniqueModel;
 
 /// A journal entry.
@@ -73,6 +76,13 @@ pub(crate) struct PartitionModel {
     count: u32,
     pub(crate) log_time: u64,
     term: u64,
+    /// Whether the leader has announced its end.
+    is_leaving: bool,
+    pub(crate) active_build: Option<ActiveBuildRow>,
+    /// The terms whose leaders were admitted, with the builds that they named.
+    pub(crate) started_terms: BTreeMap<u64, Option<u64>>,
+    /// By invocation: the number of its failures, cut-offs, orders and unplanned losses of a leader.
+    interruptions: BTreeMap<InvocationId, usize>,
     /// The last number given to an invocation, a schedule, a claim or a cooling permit.
     lives: u64,
     pub(crate) invocations: BTreeMap<InvocationId, InvocationModel>,
@@ -169,6 +179,9 @@ pub(crate) struct InvocationModel {
     later: Vec<Invoke>,
     /// The send that runs if this call ends at an obstacle.
     standby: Option<Box<Invoke>>,
+    /// The lease of the latest attempt. It counts only while that attempt runs.
+    lease: Option<LeaseRow>,
+    awaits_code: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -247,15 +260,11 @@ impl PartitionModel {
 
     fn command(&mut self, command: Command) -> Check {
         match command.body {
-            Some(Body::LeaderStart(start)) => {
-                self.term = self.term.max(start.term);
-                let running = self.invocations.iter().filter(|(_, inv)| inv.status == ModelStatus::Running);
-                for id in running.map(|(id, _)| *id).collect::<Vec<_>>() {
-                    self.release_holding(id);
-                    self.start(id);
-                }
-                self.wake_first_waiters();
-            }
+            Some(Body::LeaderStart(start)) => self.start_leader(&start),
+            Some(Body::Activate(row)) => self.activate(row),
+            Some(Body::Handover(handover)) => self.announce(&handover),
+            Some(Body::Relay(relay)) => return self.relay(*relay),
+            Some(Body::Yield(order)) => self.yield_attempt(*order),
             Some(Body::Invoke(invoke)) => self.accept(&invoke),
             Some(Body::Turn(turn)) => return self.turn(turn),
             Some(Body::Append(append)) => return self.append(append),
@@ -399,6 +408,8 @@ impl PartitionModel {
             has_written_entries: false,
             later: invoke.parts.clone(),
             standby: None,
+            lease: None,
+            awaits_code: false,
         };
         self.invocations.insert(id, inv);
     }
@@ -438,7 +449,14 @@ impl PartitionModel {
             }
             inv.attempt += 1;
             inv.retries.wake = None;
+            inv.lease = None;
+            inv.awaits_code = false;
         }
+    }
+
+    /// Removes the timers of an invocation. Those of its leases stay until they are due.
+    fn drop_timers(&mut self, id: InvocationId) {
+        self.timers.retain(|timer| timer.owner != id || timer.kind == LEASE);
     }
 
     fn set(&mut self, id: InvocationId, status: ModelStatus) {

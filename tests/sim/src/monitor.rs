@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::backup::Capture;
 use crate::books::BookRequests;
+use crate::builds::BuildChecker;
 use crate::consensus::ConsensusChecker;
 use crate::counts::EventCounts;
 use crate::deploys::DeployRequests;
@@ -25,7 +26,7 @@ use crate::history::CommitHistory;
 use crate::scenario::Scenario;
 use crate::transactions::WalletHistory;
 use crate::violation::{Check, Violation, stopped};
-use crate::{eager, holders, pauses, steps};
+use crate::{eager, holders, pauses, reruns, steps};
 use disks::FaultyDisks;
 use replicas::{GroupProgress, MonitoredReplica};
 use wire::FaultyWire;
@@ -36,6 +37,7 @@ pub(crate) struct Monitor(Mutex<Observations>);
 pub(crate) struct Observations {
     pub(crate) history: CommitHistory,
     pub(crate) consensus: ConsensusChecker,
+    pub(crate) builds: BuildChecker,
     pub(crate) counts: EventCounts,
     pub(crate) captures: Vec<Capture>,
     pub(crate) books: BookRequests,
@@ -65,6 +67,7 @@ impl Monitor {
         Self(Mutex::new(Observations {
             history,
             consensus: ConsensusChecker::default(),
+            builds: BuildChecker::default(),
             counts: EventCounts::default(),
             captures: Vec::new(),
             books: BookRequests::new(),
@@ -117,6 +120,22 @@ impl Monitor {
     }
 }
 
+impl Observations {
+    fn check_moves(&mut self, place: usize, replicas: &[(PartitionId, &Partition)]) -> Check {
+        let Some(plan) = self.scenario.moves else { return Ok(()) };
+        for (id, replica) in replicas.iter().copied().filter(|(id, _)| *id != PartitionId::META) {
+            let model = &self.history.model.parts[id.0 as usize];
+            if let Some(term) = replica.leading() {
+                self.builds.check_leader(place, id, term, model)?;
+            }
+            if plan.is_forward_only {
+                self.builds.check_direction(place, id, replica, model)?;
+            }
+        }
+        reruns::check_causes(&self.history.model, plan.has_faults, &mut self.counts)
+    }
+}
+
 impl ClusterHooks for Monitor {
     fn write_log(&self, place: usize, log: &mut MemLog, batch: &LogBatch) -> Result<(), StorageError> {
         let Observations { disks, consensus, .. } = &mut *self.lock();
@@ -132,6 +151,7 @@ impl ClusterHooks for Monitor {
         let Observations { disks, consensus, counts, replicas, wire, .. } = &mut *self.lock();
         counts.add("lost writes", disks.crash(place, log, state, consensus));
         wire.disconnect(place);
+        reruns::note_exit(place);
         replicas.retain(|(at, _), _| *at != place);
     }
 
@@ -169,6 +189,7 @@ impl ClusterHooks for Monitor {
             holders::after_pass(place, seen.scenario.partition_count, replicas);
             holders::check_limits(&seen.history.model, &mut seen.counts)?;
             eager::check_starts(&seen.history.model, &mut seen.counts)?;
+            seen.check_moves(place, replicas)?;
             let (start, time) = seen.start.expect("the run has started");
             let latest = time.plus(Millis::of(start.elapsed()) + seen.scenario.skew_ms);
             seen.effects.drain(..).try_for_each(|effect| seen.history.check_effect(&effect, latest))

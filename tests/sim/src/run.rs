@@ -27,7 +27,7 @@ use crate::storm::Storm;
 use crate::violation::{Check, Invariant, Violation, check, panicked};
 use crate::watchers::Watchers;
 use crate::workload::Workload;
-use crate::{app, audit, backup, books, holders, membership, mixed, steps};
+use crate::{app, audit, backup, books, holders, membership, mixed, reruns, steps};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time by which timers and expiries may be overdue at the end of a run.
@@ -48,6 +48,12 @@ pub struct SeedReport {
 #[must_use]
 pub fn run(seed: u64) -> SeedReport {
     play(Scenario::draw(seed))
+}
+
+/// Runs the random scenario of `seed` that has planned moves and rolling deploys.
+#[must_use]
+pub fn run_planned(seed: u64) -> SeedReport {
+    play(Scenario::draw_planned(seed))
 }
 
 /// Returns whether the random scenario of `seed` has transactions.
@@ -80,6 +86,7 @@ pub(crate) fn play(scenario: Scenario) -> SeedReport {
     plan.hooks = monitor.clone();
     steps::reset(scenario);
     crate::eager::reset();
+    reruns::reset();
     holders::reset(scenario);
     let _broken_rule = deploys::break_rule(scenario);
     let result = catch_unwind(AssertUnwindSafe(|| {

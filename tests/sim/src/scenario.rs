@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use abide::testing::cluster::{ClusterPlan, Pace, Rule, TAIL_BYTES, WireCanary};
+use abide::testing::cluster::{ClusterPlan, Pace, PartitionBuilds, Rule, TAIL_BYTES, WireCanary};
 
+use crate::app::basket::Build;
 use crate::canary::Canary;
+use crate::moves::MovePlan;
 use crate::rng::Rng;
 use crate::transactions::TransactionLoad;
 
@@ -94,6 +96,8 @@ pub(crate) struct Scenario {
     pub(crate) member_change: u64,
     /// A node restarts with the other build.
     pub(crate) deploy: u64,
+    /// Replaces these restarts with planned operations. Without it, the nodes have no builds.
+    pub(crate) moves: Option<MovePlan>,
 
     /// The first snapshot for a joining node is interrupted.
     pub(crate) cut_snapshot: u64,
@@ -283,6 +287,24 @@ impl Scenario {
         let drawn = Self::draw(seed);
         let skew_ms = if drawn.clocks_agree() { drawn.skew_ms } else { 0 };
         Self { is_mixed: true, skew_ms, indexes: None, late_record: 0, deploy: 0, ..drawn }
+    }
+
+    /// Draws a scenario with planned operations and two builds. Its faults, if any, are those of [`Scenario::draw`].
+    pub(crate) fn draw_planned(seed: u64) -> Self {
+        let plan = MovePlan::draw(seed);
+        let drawn = Self::draw(seed);
+        let Self { storm_ms, calm_ms, partition_count, driver_count, idle_ms, .. } = drawn;
+        let quiet = Self { client_count: 2, think_ms: 300, ..Self::quiet(seed) };
+        let healthy = Self { storm_ms, calm_ms, partition_count, driver_count, idle_ms, ..quiet };
+        let base = if plan.has_faults { drawn } else { healthy };
+        let sizes: &[usize] = if plan.has_faults { &[1, 2, 3, 3, 3, 3, 4, 5, 5] } else { &[1, 3, 3, 3] };
+        let node_count = Rng::stream(seed, "planned nodes").pick(sizes);
+        let planned = Self { moves: Some(plan), deploy: ALWAYS, node_count, ..base };
+        if !plan.is_forward_only {
+            return planned;
+        }
+        // Old code may return if the voters change, because the new ones may all have it.
+        Self { node_count: 3, settles: true, disk_loss: 0, member_change: 0, ..planned }
     }
 
     /// Returns a scenario that exposes `canary` quickly. The canary is not active yet.
@@ -485,6 +507,10 @@ impl Scenario {
         plan.sync = Duration::from_millis(self.sync_ms);
         plan.block = Duration::from_millis(self.block_ms);
         plan.leader_patience = Duration::from_millis(self.leader_timeout_ms);
+        if let Some(moves) = self.moves {
+            plan.build = Build::Old.fingerprint();
+            plan.partition_builds = if moves.runs_one_build { PartitionBuilds::One } else { PartitionBuilds::Mixed };
+        }
         match self.canary {
             Some(Canary::Rule(rule)) => plan.broken = Some(rule),
             Some(Canary::StaleFeeds) => plan.allow_stale_feeds(),

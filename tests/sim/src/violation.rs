@@ -48,6 +48,8 @@ pub enum Invariant {
     I45Paused,
     I46NoFalseHolds,
     I47Migrations,
+    I48Reruns,
+    I49OneBuild,
     L1Leaders,
     L4Converges,
     L5NotJoint,

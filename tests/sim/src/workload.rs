@@ -99,7 +99,7 @@ impl Workload<'_> {
         join_all((0..VISITS).map(visit)).await;
     }
 
-    async fn send(&self, place: usize, request: InvokeRequest) {
+    pub(crate) async fn send(&self, place: usize, request: InvokeRequest) {
         if let Ok(Ok(accepted)) =
             self.cluster.with_engine(place, |engine| async move { engine.send(request).await }).await
         {

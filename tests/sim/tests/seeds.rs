@@ -26,16 +26,31 @@ const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, 
     held calls, held calls of wallets, starts beside pauses, \
     queries, second pages, live answers, unfinished indexes";
 
+const PLANNED_SEEDS: u64 = 12;
+
+const PLANNED_EVENTS: &str = "handovers, kept attempts, relayed commands, duplicate relays, yields, expired leases, \
+    steps cut off by stops, repeated steps, graceful stops, kills during handovers, pins, deploys, rollbacks, \
+    fenced leaders, switches of builds, wakes for code";
+
 #[test]
 fn random_scenarios_keep_invariants_and_reach_all_events() {
-    let run = |first| (first..SEEDS).step_by(2).map(sim::run).collect::<Vec<_>>();
+    assert_reached(sim::run, SEEDS, EVENTS);
+}
+
+#[test]
+fn planned_scenarios_keep_invariants_and_reach_all_events() {
+    assert_reached(sim::run_planned, PLANNED_SEEDS, PLANNED_EVENTS);
+}
+
+fn assert_reached(run_seed: fn(u64) -> sim::SeedReport, seeds: u64, events: &str) {
+    let run = move |first: u64| (first..seeds).step_by(2).map(run_seed).collect::<Vec<_>>();
     let odd = std::thread::spawn(move || run(1));
     let mut total = sim::EventCounts::default();
-    for report in run(0).into_iter().chain(odd.join().unwrap()) {
+    for report in run(0).into_iter().chain(odd.join().expect("a run catches its panics")) {
         assert!(report.violation.is_none(), "{report:?}");
         total.merge(&report.counts);
     }
-    let missing: Vec<_> = EVENTS.split(", ").filter(|event| total.get(event) == 0).collect();
+    let missing: Vec<_> = events.split(", ").filter(|event| total.get(event) == 0).collect();
     assert!(missing.is_empty(), "no seed reached {missing:?}: {total}");
 }
 

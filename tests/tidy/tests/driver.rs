@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 
 /// A component may use only those before it.
-const COMPONENTS: [&str; 6] = ["disk", "replicas", "attempts", "requests", "peers", "due"];
-const FIELDS_MAX: usize = 10;
+const COMPONENTS: [&str; 7] = ["disk", "replicas", "attempts", "requests", "handovers", "peers", "due"];
+/// The components, the two queues, the gauges and the fault switch.
+const FIELDS_MAX: usize = COMPONENTS.len() + 4;
 
 fn engine() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../cluster/engine/src")
@@ -29,7 +30,7 @@ fn has_word(code: &str, word: &str) -> bool {
 }
 
 #[test]
-fn driver_has_at_most_ten_fields() {
+fn driver_has_few_fields_beside_its_components() {
     let (_, code) = sources(&engine().join("driver.rs")).remove(0);
     let body = code.lines().skip_while(|line| !line.starts_with("pub struct Driver {")).skip(1);
     let fields = body.take_while(|line| *line != "}").filter(|line| line.contains(": ")).count();
@@ -48,7 +49,8 @@ fn driver_is_implemented_in_one_file() {
 fn components_use_no_driver_fault_switch_or_later_component() {
     for (index, component) in COMPONENTS.into_iter().enumerate() {
         let folder = engine().join("driver").join(component);
-        for (path, code) in [sources(&folder.with_extension("rs")), sources(&folder)].concat() {
+        let submodules = if folder.exists() { sources(&folder) } else { Vec::new() };
+        for (path, code) in [sources(&folder.with_extension("rs")), submodules].concat() {
             for name in ["Driver", "Rule"] {
                 assert!(!has_word(&code, name), "{} uses `{name}`", path.display());
             }

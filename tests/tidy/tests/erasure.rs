@@ -32,6 +32,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("Ready", Follows(&["Invocations"])),
     // Each command that runs a portion of an erasure first moves these positions to existing rows.
     ("Takeovers", Follows(&["Invocations"])),
+    ("ActiveBuilds", NoData),
     ("Promises", Scanned),
     ("Expiries", Follows(&["Completions", "Objects", "Entries"])),
     ("Failures", Follows(&["Invocations"])),

@@ -6,17 +6,21 @@ use std::fs;
 use crate::repository::{read, texts};
 use crate::targets::{source_files, targets};
 
-/// The measurements, sweeps and child programs that run in no tier.
-const IGNORED: [&str; 12] = [
+/// The measurements, sweeps and child programs that run in no tier, and the short day, which the second tier runs alone.
+const IGNORED: [&str; 16] = [
     "bugs_in_all_cells_are_contained",
     "child_opens_volume",
     "child_uploads",
+    "cluster_with_held_level_goes_back_and_forward",
     "commits_until_killed",
     "commits_until_the_disk_is_full",
     "cost",
+    "day_with_long_steps_does_no_harm",
+    "day_with_short_steps_does_no_harm",
     "measure_cost_of_waiting_requests",
     "measure_fault_impact",
     "released_cluster_partly_upgraded_allows_rollback",
+    "single_node_with_held_level_goes_back_and_forward",
     "stalls_on_large_data_are_detected",
     "throughput",
     "values_of_32_mib_on_three_nodes_pass",

@@ -101,6 +101,8 @@ pub enum ProblemKind {
     Import,
     /// A written value loads as another one. Counts nothing.
     ChangedValue,
+    /// Running steps were cut off within the last hour, so they run again. Counts steps.
+    CutOff,
     /// A kind of a later build.
     #[default]
     #[serde(other)]
@@ -126,6 +128,7 @@ impl ProblemKind {
             Self::Mailbox => "ops/manual/src/reference/limits.md#mailboxes",
             Self::ChangedValue => "ops/manual/src/guides/state.md#stored-and-refused-values",
             Self::Import => "ops/manual/src/operate/import.md",
+            Self::CutOff => "ops/manual/src/reference/deploys.md#steps-that-are-cut-off",
             Self::ClosedLimit => "ops/manual/src/guides/limits.md",
             Self::Index => "ops/manual/src/operate/indexes.md#problems",
             Self::Projection => "ops/manual/src/operate/feeds.md#check-a-projection",
@@ -147,6 +150,7 @@ impl ProblemKind {
             Self::Paused | Self::Version | Self::Failing | Self::Mailbox | Self::WorkWithoutCode => Some("invocation"),
             Self::Deadlock | Self::Prepared | Self::Silent | Self::Import => Some("invocation"),
             Self::Duplicates => Some("value"),
+            Self::CutOff => Some("step"),
             Self::Subscription => Some("unread record"),
             Self::ClosedLimit => Some("request"),
             Self::Erasure => Some("erasure"),

@@ -513,10 +513,8 @@ impl<P: Port> Activation<P> {
         let ended = ended.map_err(|fault| {
             let failures = due.map_or(item.work.failures, |due| due.failures) + 1;
             let handler = resolved.ok().map(|handler| (&*self.service, handler));
-            let next = match fault.refusal() {
-                Some(_) if handler.is_some() => self.env.without_code(due.map_or(1, |due| due.attempt)),
-                _ => self.env.next_for(&fault, handler, failures, item.work.awaited),
-            };
+            let attempt = due.map_or(1, |due| due.attempt);
+            let next = self.env.next_for(&fault, handler, attempt, failures, item.work.awaited);
             FailedTurn::new(&self.env.metrics, fault, next)
         });
         self.end_item(item, due, ended)

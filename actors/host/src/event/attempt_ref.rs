@@ -1,8 +1,10 @@
 //! Ends an attempt that has done nothing wrong, so that the next one can start elsewhere or later.
 
 use abide_model::command::{AttemptFailed, Body, Next};
+use abide_model::handover::{AttemptYield, CutReason, KeptAttempt, OpenSteps};
 use abide_model::hold::{Hold, HoldCause};
 use abide_model::id::{InvocationId, PartitionId};
+use abide_model::level::{self, FeatureLevel};
 use abide_model::protocol::Failure;
 use abide_model::table::InvocationRow;
 use abide_sdk::attempt::STEP_FAILURES_METADATA;
@@ -33,10 +35,42 @@ impl AttemptRef {
         Self { id, attempt: row.attempt, partition, term, incarnation: row.incarnation, previous }
     }
 
-    pub(crate) fn of(start: &StartAttempt) -> Self {
+    #[must_use]
+    pub fn of(start: &StartAttempt) -> Self {
         let StartAttempt { partition, term, attempt, .. } = *start;
         let previous = step_failures(start.last_failure.as_ref());
         Self { id: start.work.id, attempt, partition, term, incarnation: start.work.incarnation, previous }
+    }
+
+    #[must_use]
+    pub fn number(&self) -> u32 {
+        self.attempt
+    }
+
+    #[must_use]
+    pub fn term(&self) -> u64 {
+        self.term
+    }
+
+    #[must_use]
+    pub fn as_kept(&self) -> KeptAttempt {
+        let id = Bytes::copy_from_slice(&self.id.to_bytes());
+        KeptAttempt { id, attempt: self.attempt, incarnation: self.incarnation }
+    }
+
+    /// Returns the request that ends the attempt after [`super::HostEvent::Finish`].
+    pub(crate) fn give_way(&self, level: FeatureLevel, cut_off: Option<OpenSteps>) -> HostRequest {
+        if level.has(level::HANDOVERS) {
+            return self.request(Body::Yield(Box::new(AttemptYield {
+                attempt: self.as_kept(),
+                term: self.term,
+                cut_off,
+            })));
+        }
+        match &cut_off {
+            Some(steps) => self.restart(&CutReason::Stopped.sentence(Some(steps)), 0),
+            None => self.restart("interrupted between two steps, because its node stopped", 0),
+        }
     }
 
     /// Returns the request that starts the next attempt after `delay_ms`. It does not count for the retry policy.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use abide_model::command::{Append, AttemptFailed, Body, FlowMessage, HandlerForm, Next, Outcome, OutcomeKind};
 use abide_model::error::{BUILD_TOO_OLD, JOURNAL_MISMATCH};
+use abide_model::handover::{CutOff, CutReason, OpenSteps, Urgency};
 use abide_model::hold::{CodePhase, Hold};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::index::IndexDefinition;
@@ -84,6 +85,8 @@ enum PollOutcome {
     /// The attempt was aborted.
     Gone,
     Held(Arc<Hold>),
+    /// The attempt had to end. It cuts off these steps.
+    Yielded(Option<OpenSteps>),
     Pending(Vec<RawMessage>),
     /// The attempt has waited long enough to be suspended.
     Idle(Awaiting),
@@ -184,7 +187,14 @@ impl<P: Port> AttemptTask<P> {
             .await;
             match polled {
                 PollOutcome::Gone => return,
+                PollOutcome::Yielded(cut_off) => {
+                    self.log_cut_off(cut_off.as_ref());
+                    let request = slot.reference.give_way(self.env.settings.format.level(), cut_off);
+                    submit_with_retries(&self.env, request, alive).await;
+                    return;
+                }
                 PollOutcome::Held(hold) => {
+                    self.report_held_steps(slot);
                     submit_with_retries(&self.env, slot.reference.defer(&hold), alive).await;
                     return;
                 }
@@ -238,6 +248,24 @@ impl<P: Port> AttemptTask<P> {
                     return self.fail(fault, next, alive).await;
                 }
             }
+        }
+    }
+
+    /// This warning has no budget, because an operator may have to check each repeated effect.
+    fn log_cut_off(&self, steps: Option<&OpenSteps>) {
+        if steps.is_some() {
+            let target = format_args!("{}/{}", self.service, self.handler);
+            tracing::warn!(%target, invocation = %self.id, "{}", CutReason::Stopped.sentence(steps));
+        }
+    }
+
+    fn report_held_steps(&self, slot: &AttemptSlot) {
+        let steps = slot.attempt.borrow().as_ref().and_then(|attempt| attempt.open_steps());
+        if steps.is_some() {
+            let service = self.service.clone();
+            let handler = self.handler.clone();
+            let cut_off = CutOff { invocation: self.id, service, handler, reason: CutReason::Held, steps };
+            self.env.settings.containment.cut_offs().record(cut_off, self.env.now());
         }
     }
 
@@ -563,6 +591,9 @@ fn poll<P: Port>(
                 JournalEvent::Appended => {}
             }
         }
+        if let Some(urgency) = slot.urgency.get() {
+            attempt.wind_down(urgency);
+        }
         attempt.poll(cx)
     });
     let is_waiting = matches!(&progress, Ok(Progress::Pending { messages, waiting: Some(_) }) if messages.is_empty());
@@ -578,7 +609,9 @@ fn poll<P: Port>(
     if let Some(lease) = slot.lease.as_ref().filter(|_| !halt.is_busy) {
         lease.rest();
     }
+    let must_yield = |urgency| is_quiet && (!halt.is_busy || urgency == Urgency::Now);
     match progress {
+        _ if slot.urgency.get().is_some_and(must_yield) => Poll::Ready(PollOutcome::Yielded(attempt.open_steps())),
         // A suspension would count the undelivered events as seen.
         _ if is_quiet && halt.has_begun() => Poll::Pending,
         Err(panic) => Poll::Ready(PollOutcome::Panicked { messages: attempt.salvage(), panic }),

@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
+use abide_model::handover::{CutOff, CutReason, Urgency};
 use abide_model::hold::SlowCall;
 use abide_model::id::InvocationId;
 use abide_model::table::{Awaiting, JournalRow};
@@ -206,6 +207,15 @@ impl<P: Port> FlowPool<P> {
         }
     }
 
+    pub(crate) fn finish(&mut self, attempt: Box<AttemptRef>, urgency: Urgency) {
+        let placed = self.set.placed.get(&attempt.id).filter(|placed| placed.reference.attempt == attempt.attempt);
+        let event = FlowEvent::Finish(attempt, urgency);
+        match placed {
+            Some(placed) => self.set.workers[placed.worker].batch.push(event),
+            None => event.apply(&self.local),
+        }
+    }
+
     /// Reports what an attempt waits for. One on a blocked worker counts as running.
     pub(crate) fn waiting(&mut self, id: InvocationId, responder: oneshot::Sender<Option<Awaiting>>) {
         let event = FlowEvent::Waiting(id, responder);
@@ -318,6 +328,15 @@ impl<P: Port> FlowPool<P> {
         }
         placed.lease.revoke();
         self.env.metrics.flow_interruptions.increment(1);
+        let (service, handler) = placed.handler.split_once('/').unwrap_or_default();
+        let cut_off = CutOff {
+            invocation: placed.reference.id,
+            service: service.to_owned(),
+            handler: handler.to_owned(),
+            reason: CutReason::Blocked,
+            steps: None,
+        };
+        settings.containment.cut_offs().record(cut_off, self.env.now());
         // This warning has no budget, because an operator may have to check each repeated effect.
         tracing::warn!(
             handler = placed.handler,

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
+use abide_model::handover::CutReason;
 use abide_sdk::service::Registry;
 use actix::Actor as _;
 use parking_lot::Mutex;
@@ -19,7 +20,7 @@ use crate::containment::marker::{Marker, MarkerSample};
 use crate::containment::watchdog::{ReplaceableThread, ThreadRole};
 use crate::env::Env;
 use crate::host::StartError;
-use crate::metrics::ShardMetrics;
+use crate::metrics::{ShardMetrics, steps_cut_off};
 use crate::port::Port;
 use crate::settings::HostSettings;
 
@@ -104,6 +105,7 @@ impl<P> WatchedShard<P> {
         if flows > 0 {
             self.metrics.flows_active.decrement(flows);
             self.metrics.flow_interruptions.increment(flows.into());
+            steps_cut_off(CutReason::Blocked).increment(flows.into());
             tracing::warn!(flows, "running steps of deployments are repeated, because a turn blocks their thread");
         }
     }

@@ -604,6 +604,7 @@ fn key_of(event: &HostEvent) -> PartitionKey {
         | HostEvent::Abort { invocation, .. } => invocation.partition_key,
         HostEvent::Call(call) | HostEvent::Read { call, .. } => call.invoke.id().expect("well-formed").partition_key,
         HostEvent::Drain
+        | HostEvent::Finish { .. }
         | HostEvent::Crowded
         | HostEvent::Recover(_)
         | HostEvent::Leading { .. }

@@ -105,6 +105,8 @@ pub(super) fn apply(txn: &mut Txn<'_>, request: u64, failed: AttemptFailed) -> R
     match failed.next {
         Some(Next::RetryAfter(ms)) => {
             let due = txn.now().plus(ms.max(1));
+            // A flow that only returns to the wait for its failed steps is uncounted too.
+            row.awaits_code = failed.uncounted && failed.retries.is_none() && txn.has_level(level::CODE_WAKES);
             start::rest(txn, id, &mut row, Status::BackingOff(due.0));
             start::set_timer(txn, TimerKey::retry(due, id));
         }

@@ -10,7 +10,7 @@ use abide_model::table::{Completions, Invocations, Status, Table, TimerKey, Time
 use abide_model::view::{ReadError, View as _};
 
 use crate::rule::sleeps::slept;
-use crate::rule::{accept, erasure, expiry, notify, part, postpone, retries, schedule, start, takeover, trace};
+use crate::rule::{accept, erasure, expiry, lease, notify, part, postpone, retries, schedule, start, takeover, trace};
 use crate::txn::Txn;
 
 pub(super) fn apply(txn: &mut Txn<'_>) -> Result<(), ReadError> {
@@ -72,6 +72,7 @@ fn fire(txn: &mut Txn<'_>, timer: TimerKey) -> Result<(), ReadError> {
             postpone::retry(txn, id, &mut row)
         }
         TimerKind::KeyWait => part::end_wait(txn, id, &row),
+        TimerKind::Lease => lease::on_timer(txn, timer, &mut row),
         TimerKind::Wake => {
             row.open_sleeps = row.open_sleeps.saturating_sub(1);
             notify::notify(txn, id, &mut row, Code::SLEEP_DONE, &slept(timer.completion));

@@ -1,9 +1,9 @@
 //! Starts a leadership. All due and running work starts again, because the previous host is gone or its results are now
-//! ignored.
+//! ignored. Kept attempts are the exception.
 
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;
-use abide_model::table::{Direction, Expiries, Outbox, Sequences, Table, Timers};
+use abide_model::table::{ActiveBuilds, Direction, Expiries, Outbox, Sequences, Table, Timers};
 use abide_model::view::{ReadError, View as _};
 use prost::Message as _;
 
@@ -15,7 +15,13 @@ const SHIPPED_MESSAGES_MAX: usize = 256;
 /// Bytes of messages after which the command reads only the first one for each target.
 const SHIPPED_BYTES_SOFT_MAX: usize = 8 << 20;
 
-pub(super) fn apply(txn: &mut Txn<'_>) -> Result<(), ReadError> {
+pub(super) fn apply(txn: &mut Txn<'_>, build: Option<u64>) -> Result<(), ReadError> {
+    // A leader with another build hands over, or repeats this command once it has activated its own.
+    if let Some(build) = build
+        && !txn.get::<ActiveBuilds>(&())?.unwrap_or_default().admits(build)
+    {
+        return Ok(());
+    }
     takeover::begin(txn)?;
     waiters::wake_all(txn)?;
     ship_outbox(txn)?;

@@ -67,6 +67,7 @@ pub(crate) fn or_complete(
             } else if is_first_overtaken(&row, failure, obstacle) {
                 row.target.get_or_insert_default().part.get_or_insert_default().patience_ms = PART_WAIT_MS;
             }
+            row.awaits_code = obstacle == Obstacle::MissingCode && txn.has_level(level::CODE_WAKES);
             return back_off(txn, id, row, failure, due);
         } else {
             return refused::end_obstructed(txn, id, row, outcome);
@@ -221,6 +222,7 @@ pub(crate) fn retry(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow
         return Ok(());
     }
     start::count_attempt(txn, row);
+    row.awaits_code = false;
     // Its own deadline and the patience of its rivals count from this try.
     row.started_at = txn.now().0;
     row.modified_at = txn.now().0;

@@ -24,7 +24,8 @@ pub(crate) fn start(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow
 
 /// As [`start`], but the caller writes the row.
 pub(crate) fn make_due(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) {
-    let ready = ReadyRow { term: if txn.has_level(level::PORTIONED_TAKEOVER) { txn.leader_term() } else { 0 } };
+    let term = if txn.has_level(level::PORTIONED_TAKEOVER) { txn.leader_term() } else { 0 };
+    let ready = ReadyRow { term, lease: None };
     // Only running invocations already have a ready row. An insert lets the overlay drop a short-lived row.
     if matches!(row.status, Some(Status::Running(_))) {
         txn.put::<Ready>(&id, &ready);
@@ -42,6 +43,7 @@ pub(crate) fn begin(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow
     trace::begin_attempt(txn, id, row);
     count_attempt(txn, row);
     row.status = Some(Status::Running(Empty {}));
+    row.awaits_code = false;
 }
 
 pub(crate) fn count_attempt(txn: &Txn<'_>, row: &mut InvocationRow) {

@@ -15,7 +15,7 @@ use abide_model::table::{
 use abide_model::view::{ReadError, RowKey, View as _};
 use bytes::Bytes;
 
-use super::{mailbox, permit, start};
+use super::{lease, mailbox, start};
 use crate::txn::Txn;
 
 /// Maximum rows of one table in a portion.
@@ -39,10 +39,13 @@ impl Portion {
 
 /// Handles the first portion for a new leader. It replaces the unfinished takeover of an earlier one.
 pub(crate) fn begin(txn: &mut Txn<'_>) -> Result<(), ReadError> {
-    if txn.get::<Takeovers>(&())?.is_some() {
+    let earlier = txn.get::<Takeovers>(&())?;
+    if earlier.is_some() {
         txn.delete::<Takeovers>(&());
     }
     let positions = TakeoverRow {
+        is_planned: earlier.is_some_and(|row| row.is_leaving),
+        is_leaving: false,
         mailboxes: position(&Mailboxes::whole().0),
         lanes: position(&Lanes::whole().0),
         ready: position(&Ready::whole().0),
@@ -54,9 +57,25 @@ pub(crate) fn begin(txn: &mut Txn<'_>) -> Result<(), ReadError> {
 /// Handles the next portion, if there is one. Call this before the command writes, because the scans do not see its
 /// writes.
 pub(crate) fn proceed(txn: &mut Txn<'_>) -> Result<(), ReadError> {
-    let Some(positions) = txn.get::<Takeovers>(&())? else { return Ok(()) };
+    let Some(positions) = txn.get::<Takeovers>(&())?.filter(TakeoverRow::has_portions) else { return Ok(()) };
     txn.delete::<Takeovers>(&());
     advance(txn, positions, Portion::Later)
+}
+
+pub(crate) fn is_leaving(txn: &Txn<'_>) -> Result<bool, ReadError> {
+    Ok(txn.get::<Takeovers>(&())?.is_some_and(|row| row.is_leaving))
+}
+
+pub(crate) fn set_leaving(txn: &mut Txn<'_>, is_leaving: bool) -> Result<(), ReadError> {
+    let earlier = txn.get::<Takeovers>(&())?;
+    let is_stored = earlier.is_some();
+    let row = TakeoverRow { is_leaving, ..earlier.unwrap_or_default() };
+    if row != TakeoverRow::default() {
+        txn.put::<Takeovers>(&(), &row);
+    } else if is_stored {
+        txn.delete::<Takeovers>(&());
+    }
+    Ok(())
 }
 
 fn position(key: &RowKey) -> Option<Bytes> {
@@ -64,21 +83,24 @@ fn position(key: &RowKey) -> Option<Bytes> {
 }
 
 fn advance(txn: &mut Txn<'_>, from: TakeoverRow, portion: Portion) -> Result<(), ReadError> {
-    let mut next = TakeoverRow::default();
+    let mut next = TakeoverRow { is_leaving: from.is_leaving, ..TakeoverRow::default() };
     if let Some(from) = from.mailboxes {
         next.mailboxes = offer_turns::<Mailboxes>(txn, &from, portion)?;
     }
     if let Some(from) = from.lanes {
         next.lanes = offer_turns::<Lanes>(txn, &from, portion)?;
     }
-    if let Some(from) = from.ready {
-        next.ready = restart_attempts(txn, &from, portion)?;
+    if let Some(position) = from.ready {
+        next.ready = restart_attempts(txn, &position, portion, from.is_planned)?;
+        next.is_planned = from.is_planned && next.ready.is_some();
     }
     if let Some(from) = from.schedules {
         next.schedules = report_schedules(txn, &from, portion)?;
     }
     if next != TakeoverRow::default() {
         txn.put::<Takeovers>(&(), &next);
+    }
+    if next.has_portions() {
         txn.emit(Effect::TimerSet { due: txn.now() });
     }
     Ok(())
@@ -148,7 +170,12 @@ fn offer_turns<T: SlotTable>(txn: &mut Txn<'_>, from: &[u8], portion: Portion) -
 }
 
 /// Starts the attempts of earlier leaders again. Returns the position of the next portion.
-fn restart_attempts(txn: &mut Txn<'_>, from: &[u8], portion: Portion) -> Result<Option<Bytes>, ReadError> {
+fn restart_attempts(
+    txn: &mut Txn<'_>,
+    from: &[u8],
+    portion: Portion,
+    is_planned: bool,
+) -> Result<Option<Bytes>, ReadError> {
     let mut stale = Vec::new();
     let mut rows = 0;
     let mut next = None;
@@ -159,16 +186,15 @@ fn restart_attempts(txn: &mut Txn<'_>, from: &[u8], portion: Portion) -> Result<
         }
         rows += 1;
         if portion != Portion::Later || ready.term != txn.leader_term() {
-            stale.push(id);
+            stale.push((id, ready));
         }
         true
     })?;
-    for id in stale {
+    for (id, ready) in stale {
         let mut row = txn
             .get::<Invocations>(&id)?
             .ok_or_else(|| ReadError(format!("invocation {id} is ready but has no row")))?;
-        permit::release_holding_steps(txn, id, &mut row);
-        start::start(txn, id, &mut row);
+        lease::take_over(txn, id, &mut row, ready, is_planned)?;
     }
     Ok(next)
 }

@@ -1,15 +1,18 @@
-//! Wakes the flows that wait for permits after a change of leader. Since [`level::PERMIT_RECOVERY`].
+//! Wakes the work that a deploy may free, because every deploy gives a partition a new leader.
 //!
-//! Only a flow's code knows its limits, and every deploy gives a partition a new leader. A woken flow repeats its
-//! requests, so a changed limit applies although no new flow arrives. An unchanged request keeps its place in the
-//! queue.
+//! - Flows that wait for permits, since [`level::PERMIT_RECOVERY`]. Only their code knows their limits. A woken flow
+//!   repeats its requests, so a changed limit applies although no new flow arrives. An unchanged request keeps its place
+//!   in the queue.
+//! - Invocations that wait for code, since [`level::CODE_WAKES`].
 
-use abide_model::id::InvocationId;
+use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
-use abide_model::table::{Expiries, Expiry, ExpiryKey, Group, InvocationRow, Invocations, Status, StatusKind, Table};
+use abide_model::table::{
+    Expiries, Expiry, ExpiryKey, Group, InvocationRow, Invocations, Status, StatusKind, Table, TimerKey, Timers,
+};
 use abide_model::view::{ReadError, View as _};
 
-use super::{expiry, start};
+use super::{expiry, postpone, start};
 use crate::txn::Txn;
 
 /// Maximum invocations that one command reads.
@@ -19,10 +22,15 @@ const WOKEN_MAX: usize = 128;
 /// The pause between two portions, in ms. It leaves the handlers time for other work.
 const PAUSE_MS: u64 = 100;
 
-/// Wakes the first portion of the waiting flows.
+/// Wakes the first portion.
 pub(crate) fn wake_all(txn: &mut Txn<'_>) -> Result<(), ReadError> {
-    let (from, to) = Group::listed(StatusKind::Suspended, None, None);
-    if txn.has_level(level::PERMIT_RECOVERY) && txn.view_before().first_key(&from, &to)?.is_some() {
+    let has_any = |status| {
+        let (from, to) = Group::listed(status, None, None);
+        txn.view_before().first_key(&from, &to).map(|first| first.is_some())
+    };
+    if (txn.has_level(level::PERMIT_RECOVERY) && has_any(StatusKind::Suspended)?)
+        || (txn.has_level(level::CODE_WAKES) && has_any(StatusKind::BackingOff)?)
+    {
         wake(txn, &Invocations::whole().0)?;
     }
     Ok(())
@@ -43,14 +51,18 @@ fn wake(txn: &mut Txn<'_>, from: &[u8]) -> Result<usize, ReadError> {
             return false;
         }
         read += 1;
-        if waits_for_permit(&row) {
+        if is_waiter(&row) {
             waiting.push(id);
         }
         true
     })?;
     for id in waiting {
         // The scan does not see the earlier writes of this command.
-        if let Some(mut row) = txn.get::<Invocations>(&id)?.filter(waits_for_permit) {
+        let Some(mut row) = txn.get::<Invocations>(&id)?.filter(is_waiter) else { continue };
+        if let Some(Status::BackingOff(due)) = row.status {
+            txn.delete::<Timers>(&TimerKey::retry(Millis(due), id));
+            postpone::retry(txn, id, &mut row)?;
+        } else {
             start::start(txn, id, &mut row);
         }
     }
@@ -64,6 +76,10 @@ fn wake(txn: &mut Txn<'_>, from: &[u8]) -> Result<usize, ReadError> {
     Ok(read)
 }
 
-fn waits_for_permit(row: &InvocationRow) -> bool {
-    matches!(row.status, Some(Status::Suspended(_))) && row.permits.iter().any(|claim| !claim.granted)
+fn is_waiter(row: &InvocationRow) -> bool {
+    match row.status {
+        Some(Status::Suspended(_)) => row.permits.iter().any(|claim| !claim.granted),
+        Some(Status::BackingOff(_)) => row.awaits_code,
+        _ => false,
+    }
 }

@@ -235,7 +235,7 @@ pub(crate) fn fire() -> Body {
 }
 
 pub(crate) fn lead(term: u64) -> Body {
-    Body::LeaderStart(LeaderStart { term })
+    Body::LeaderStart(LeaderStart { term, build: None })
 }
 
 pub(crate) fn message<M: Message>(code: Code, message: &M) -> FlowMessage {

@@ -182,6 +182,8 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
                 assert!(invocations.contains_key(&id), "the deadline of {id} outlives it");
                 None
             }
+            // It may outlive its attempt.
+            TimerKind::Lease => None,
             TimerKind::Start => starts.insert(id, due),
             TimerKind::Retry => retries.insert(id, due),
             TimerKind::Expire => expiries.insert(id, due),

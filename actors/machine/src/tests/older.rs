@@ -40,6 +40,10 @@ fn without_tokens(mut body: Body) -> Body {
         | Body::Import(_)
         | Body::Feed(_)
         | Body::Ingest(_)
+        | Body::Handover(_)
+        | Body::Relay(_)
+        | Body::Yield(_)
+        | Body::Activate(_)
         | Body::Index(_) => {}
     }
     body

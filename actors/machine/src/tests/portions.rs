@@ -54,7 +54,7 @@ fn new_leader_restarts_each_flow_once_in_portions() {
     apply(&mut world, order(killed, Verb::Kill));
     apply(&mut world, invoked(invoke(BACKLOG, plain_flow())));
     let commands = continue_after(&mut world, first);
-    assert!(commands.iter().all(|effects| effects.len() < 300));
+    assert!(commands.iter().all(|effects| started(effects).len() < 300));
     assert_eq!(started(&commands.concat()), (0..BACKLOG - 2).map(id).collect::<Vec<_>>());
     assert_eq!([id(0), resumed, fresh].map(|id| world.row(id).attempt), [2, 2, 1]);
     world.ignores(fire());

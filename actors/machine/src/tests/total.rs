@@ -33,10 +33,18 @@ fn is_request(body: &Body) -> bool {
         | Body::Import(_)
         | Body::Feed(_)
         | Body::Ingest(_)
+        | Body::Relay(_)
         | Body::Index(_) => true,
         Body::Turn(turn) => turn.accept.is_some(),
         Body::AttemptFailed(failed) => failed.accept.is_some(),
-        Body::LeaderStart(_) | Body::Append(_) | Body::FireTimers(_) | Body::Deliver(_) | Body::OutboxAck(_) => false,
+        Body::LeaderStart(_)
+        | Body::Append(_)
+        | Body::FireTimers(_)
+        | Body::Deliver(_)
+        | Body::OutboxAck(_)
+        | Body::Handover(_)
+        | Body::Yield(_)
+        | Body::Activate(_) => false,
     }
 }
 

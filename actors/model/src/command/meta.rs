@@ -73,6 +73,9 @@ pub struct FoundCluster {
     pub node: u32,
     #[prost(message, optional, tag = "4")]
     pub info: Option<NodeInfo>,
+    /// Whether the cluster starts with [`crate::setting::ONE_BUILD`]. Never set below [`crate::level::ACTIVE_BUILDS`].
+    #[prost(bool, tag = "5")]
+    pub runs_one_build: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -183,7 +186,13 @@ mod tests {
         };
         let node =
             [0x0a, 1, b'u', 0x12, 1, b'a', 0x1a, 1, b'i', 0x22, 1, b'd', 0x2a, 1, b'z', 0x32, 1, b'b', 56, 2].to_vec();
-        let found = FoundCluster { cluster_id: "c".into(), partitions: 8, node: 1, info: Some(info.clone()) };
+        let found = FoundCluster {
+            cluster_id: "c".into(),
+            partitions: 8,
+            node: 1,
+            info: Some(info.clone()),
+            runs_one_build: false,
+        };
         let join = JoinNode { info: Some(info.clone()), partitions: 8 };
         let place = PlaceReplicas { partition: 1023, replicas: vec![1, (1 << 32) | 2], version: 3 };
         for (action, expected) in [

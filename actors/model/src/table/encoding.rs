@@ -42,8 +42,8 @@ pub(super) fn count(row @ CountRow { count }: &CountRow) -> Bytes {
     small_number(*count).unwrap_or_else(|| codec::encode(row))
 }
 
-pub(super) fn ready(row @ ReadyRow { term }: &ReadyRow) -> Bytes {
-    small_number(*term).unwrap_or_else(|| codec::encode(row))
+pub(super) fn ready(row @ ReadyRow { term, lease }: &ReadyRow) -> Bytes {
+    small_number(*term).filter(|_| lease.is_none()).unwrap_or_else(|| codec::encode(row))
 }
 
 fn small_number(number: u64) -> Option<Bytes> {
@@ -82,7 +82,7 @@ mod tests {
             let entry = JournalRow { code: code as u32, payload, appended_at: at, took_ms: took as u32 };
             prop_assert_eq!(journal_entry(&entry), codec::encode(&entry));
             prop_assert_eq!(count(&CountRow { count: at }), codec::encode(&CountRow { count: at }));
-            prop_assert_eq!(ready(&ReadyRow { term: at }), codec::encode(&ReadyRow { term: at }));
+            prop_assert_eq!(ready(&ReadyRow { term: at, lease: None }), codec::encode(&ReadyRow { term: at, lease: None }));
         }
     }
 }

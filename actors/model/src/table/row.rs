@@ -174,6 +174,10 @@ pub struct InvocationRow {
     /// [`crate::level::TIMER_STARTS`].
     #[prost(bool, tag = "36")]
     pub is_withdrawable: bool,
+    /// Whether it backs off because its leader lacked the code. A new leader starts it at once. Since
+    /// [`crate::level::CODE_WAKES`].
+    #[prost(bool, tag = "37")]
+    pub awaits_code: bool,
     /// Since [`crate::level::STEP_RETRIES`].
     #[prost(message, optional, boxed, tag = "45")]
     pub retries: Option<Box<crate::retries::StepRetries>>,

@@ -3,12 +3,17 @@
 use bytes::Bytes;
 use prost::Message;
 
+use crate::handover::LeaseRow;
+
 /// An attempt that is due or running.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
+#[derive(Clone, PartialEq, Eq, Message)]
 pub struct ReadyRow {
     /// The term of the leader that started it. 0 before [`crate::level::PORTIONED_TAKEOVER`].
     #[prost(uint64, tag = "1")]
     pub term: u64,
+    /// Present while the attempt is kept. Since [`crate::level::HANDOVERS`].
+    #[prost(message, optional, boxed, tag = "2")]
+    pub lease: Option<Box<LeaseRow>>,
 }
 
 /// The encoded keys at which the next portion begins. A table that is done has none.
@@ -22,4 +27,17 @@ pub struct TakeoverRow {
     pub ready: Option<Bytes>,
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub schedules: Option<Bytes>,
+    /// Whether the previous leader has announced its end, so only its kept attempts were running.
+    #[prost(bool, tag = "5")]
+    pub is_planned: bool,
+    /// Whether the current leader has announced its end. Since [`crate::level::HANDOVERS`].
+    #[prost(bool, tag = "6")]
+    pub is_leaving: bool,
+}
+
+impl TakeoverRow {
+    #[must_use]
+    pub fn has_portions(&self) -> bool {
+        self.mailboxes.is_some() || self.lanes.is_some() || self.ready.is_some() || self.schedules.is_some()
+    }
 }

@@ -80,7 +80,7 @@ fn golden_values() {
     let journal = JournalRow { code: 0x0411, payload: Bytes::from_static(&[0x58, 1]), appended_at: 1, took_ms: 5 };
     assert_eq!(Journals::encode_value(&journal).as_ref(), [1, 8, 0x91, 8, 0x12, 2, 0x58, 1, 24, 1, 32, 5]);
     assert_eq!(Ready::encode_value(&ReadyRow::default()).as_ref(), [1]);
-    assert_eq!(Ready::encode_value(&ReadyRow { term: 3 }).as_ref(), [1, 8, 3]);
+    assert_eq!(Ready::encode_value(&ReadyRow { term: 3, lease: None }).as_ref(), [1, 8, 3]);
     let row = InvocationRow {
         target: Some(Target {
             service: "S".into(),

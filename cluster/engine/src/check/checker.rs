@@ -101,7 +101,7 @@ impl<'a> Checker<'a> {
             risks.extend(self.indexes.risks(&stored_indexes, new, &notes).into_iter().map(Risk::of_overlap));
         }
         if self.index.has_rolling_deploys() {
-            let of_overlap = risks.iter().filter(|risk| risk.fails_rolling_deploy());
+            let of_overlap = risks.iter().filter(|risk| risk.fails_rolling_deploy(self.index.switches_once));
             findings.extend(of_overlap.map(|risk| risk.finding.clone()));
         }
         findings.sort_by(|one, other| one.service.cmp(&other.service));

@@ -1,11 +1,11 @@
-//! Compares the new build with the running one. Both take turns as leaders during a rolling deploy, and after a
-//! rollback the running build meets everything that the new one has written.
+//! Compares the new build with the running one. Both serve requests during a rolling deploy, and after a rollback the
+//! running build meets everything that the new one has written.
 
 mod shapes;
 
 use abide_sdk::__private::outline::Shape;
 
-use self::RiskPeriod::{AfterRollback, Overlap};
+use self::RiskPeriod::{AfterFailback, AfterRollback, Overlap};
 use self::shapes::{Effect, Root, differences};
 use super::FindingKind::{Migrated, Needed, Removed, Rollback, Unknown};
 use super::code::{BuildCode, FlowCall, HandlerCode, ServiceCode};
@@ -30,11 +30,13 @@ const ADD_GATE: &str = "put the change behind a gate, `if cx.changed(\"name\")`,
 const FINISH_FLOWS: &str =
     "let the flows of the new build finish before a rollback; a flow that meets the other build waits";
 
-/// The time from which a risk applies.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// The time from which a risk applies, earliest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum RiskPeriod {
     /// As soon as both builds run.
     Overlap,
+    /// Once the running build meets state that the new one has written.
+    AfterFailback,
     /// After a rollback. During a deploy, work at most waits for a node with the new build.
     AfterRollback,
 }
@@ -56,8 +58,13 @@ impl Risk {
     }
 
     /// An unknown risk does not fail it, because unchanged types such as tagged enums have one in every deploy.
-    pub(super) fn fails_rolling_deploy(&self) -> bool {
-        self.period == Overlap && self.finding.kind != Unknown
+    pub(super) fn fails_rolling_deploy(&self, switches_once: bool) -> bool {
+        let last_period = if switches_once { Overlap } else { AfterFailback };
+        self.period <= last_period && self.finding.kind != Unknown
+    }
+
+    fn of_failback(finding: Finding) -> Self {
+        Self { finding, period: AfterFailback }
     }
 
     fn of_rollback(finding: Finding) -> Self {
@@ -68,7 +75,7 @@ impl Risk {
 /// Returns the risks. `notes` has the fields that the new build would rewrite in stored objects.
 pub(super) fn risks(running: Option<&BuildCode>, new: &BuildCode, notes: &[Finding]) -> Vec<Risk> {
     let mut risks: Vec<_> =
-        notes.iter().filter_map(|note| rewritten(running, new, note)).map(Risk::of_overlap).collect();
+        notes.iter().filter_map(|note| rewritten(running, new, note)).map(Risk::of_failback).collect();
     let Some(running) = running else {
         let message = "snapshots do not describe the running code";
         let place = Place { service: "", subject: "" };
@@ -76,7 +83,8 @@ pub(super) fn risks(running: Option<&BuildCode>, new: &BuildCode, notes: &[Findi
         return risks;
     };
     for service in &new.current {
-        let mut comparison = Comparison { service: &service.name, risks: &mut risks };
+        let has_migrate = service.storage.as_ref().is_some_and(|storage| storage.has_migrate);
+        let mut comparison = Comparison { service: &service.name, has_migrate, risks: &mut risks };
         match running.service(&service.name) {
             Some(old) if old.kind == service.kind => {
                 comparison.storage(old, service, notes);
@@ -98,7 +106,13 @@ pub(super) fn risks(running: Option<&BuildCode>, new: &BuildCode, notes: &[Findi
     risks.extend(notes.iter().filter_map(|note| unlisted_gate(running, new, note)).map(Risk::of_rollback));
     for old in running.current.iter().filter(|old| new.service(&old.name).is_none()) {
         let message = "the new build lacks this type, but the running build accepts work for it until the deploy ends";
-        Comparison { service: &old.name, risks: &mut risks }.add(Overlap, Rollback, "", message, STOP_USE_FIRST);
+        Comparison { service: &old.name, has_migrate: false, risks: &mut risks }.add(
+            Overlap,
+            Rollback,
+            "",
+            message,
+            STOP_USE_FIRST,
+        );
     }
     risks
 }
@@ -144,6 +158,8 @@ fn rewritten(running: Option<&BuildCode>, new: &BuildCode, note: &Finding) -> Op
 /// Collects the risks of one type.
 struct Comparison<'a> {
     service: &'a str,
+    /// Whether the new build converts stored state.
+    has_migrate: bool,
     risks: &'a mut Vec<Risk>,
 }
 
@@ -152,7 +168,7 @@ impl Comparison<'_> {
         let finding = Finding::new(kind, Place { service: self.service, subject }, message, remedy);
         match self.risks.iter_mut().find(|known| known.finding.id == finding.id) {
             None => self.risks.push(Risk { finding, period }),
-            Some(known) if known.period == AfterRollback && period == Overlap => *known = Risk { finding, period },
+            Some(known) if period < known.period => *known = Risk { finding, period },
             Some(_) => {}
         }
     }
@@ -166,19 +182,23 @@ impl Comparison<'_> {
             self.add(Overlap, Unknown, "migrate", message, MIGRATE_AT_ONCE);
         }
         for field in new.removed.intersection(&old.written) {
-            self.add(Overlap, Rollback, field, DELETED_FIELD, RETIRE_FIRST);
+            self.add(AfterFailback, Rollback, field, DELETED_FIELD, RETIRE_FIRST);
         }
         for field in old.removed.intersection(&new.written) {
             let message = "the running build deletes this field, which the new build writes";
-            self.add(Overlap, Rollback, field, message, "give the field another name");
+            self.add(AfterFailback, Rollback, field, message, "give the field another name");
         }
-        for field in new.unwritten.intersection(&old.written).chain(old.unwritten.intersection(&new.written)) {
+        let dropped_by_new = new.unwritten.intersection(&old.written).map(|field| (Overlap, field));
+        let dropped_by_old = old.unwritten.intersection(&new.written).map(|field| (AfterFailback, field));
+        for (period, field) in dropped_by_new.chain(dropped_by_old) {
             let message = "only one build stores this field, and the other drops its value";
-            self.add(Overlap, Rollback, field, message, "accept this risk if the field may return to its default");
+            self.add(period, Rollback, field, message, "accept this risk if the field may return to its default");
         }
     }
 
     fn values(&mut self, root: Root, path: &str, old: &Shape, new: &Shape) {
+        // Partitions switch at different times, so an old one can receive a new argument.
+        let period = if root == Root::State { AfterFailback } else { Overlap };
         for found in differences(root, path, new, old) {
             let (kind, consequence, remedy) = match found.effect {
                 Effect::Unreadable => (Rollback, "the running build cannot read what the new one writes", TWO_RELEASES),
@@ -187,9 +207,10 @@ impl Comparison<'_> {
                 // The other direction reports it under the old name.
                 Effect::Superseded => continue,
             };
-            self.add(Overlap, kind, &found.path, &format!("{consequence}: {}", found.reason), remedy);
+            self.add(period, kind, &found.path, &format!("{consequence}: {}", found.reason), remedy);
         }
-        // Stored data shows only the values that the running build has written so far.
+        // Stored data shows only the values that the running build has written so far. It alone can test `migrate`.
+        let period = if self.has_migrate { period } else { Overlap };
         for found in differences(root, path, old, new) {
             let (kind, verb, remedy) = match found.effect {
                 Effect::Unreadable => (Rollback, "cannot read", STOP_USE_FIRST),
@@ -198,7 +219,7 @@ impl Comparison<'_> {
                 Effect::Unknown => (Unknown, "may not read", COMPARE_TYPES),
             };
             let message = format!("the new build {verb} what the running one may still write: {}", found.reason);
-            self.add(Overlap, kind, &found.path, &message, remedy);
+            self.add(period, kind, &found.path, &message, remedy);
         }
     }
 

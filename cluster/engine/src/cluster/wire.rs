@@ -167,6 +167,17 @@ pub struct NodeStatus {
     /// The access rules of its program; `None` for builds up to level 13.
     #[prost(message, optional, tag = "62")]
     pub access_rules: Option<abide_host::peer_rules::CallerRules>,
+    /// See [`crate::driver::DriverSettings::build`]; 0 for builds up to level 14, like the next three fields.
+    #[prost(fixed64, tag = "63")]
+    pub handlers_build: u64,
+    /// Its setting `upgrade.hold_level`.
+    #[prost(uint32, tag = "64")]
+    pub held_level: u32,
+    /// Whether it is stopping, and needs a quorum for the results of its steps.
+    #[prost(bool, tag = "65")]
+    pub awaits_steps: bool,
+    #[prost(bool, tag = "66")]
+    pub has_just_restarted: bool,
 }
 
 /// The part of a node's status that describes one replica.
@@ -211,6 +222,12 @@ pub struct ReplicaStatus {
     /// The replica whose snapshot it was built from, until it has applied entries on which all voters agree.
     #[prost(uint64, optional, tag = "20")]
     pub copy_of: Option<u64>,
+    /// The [`abide_model::active_build::ActiveBuildRow::build`] as of `applied`.
+    #[prost(fixed64, tag = "21")]
+    pub active_build: u64,
+    /// Whether its node has kept attempts, which need the replica for their events.
+    #[prost(bool, tag = "22")]
+    pub has_kept_attempts: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -516,6 +533,8 @@ pub(crate) struct Activities {
     pub(crate) busy_deployments: Vec<String>,
     #[prost(message, repeated, tag = "4")]
     pub(crate) changed_values: Vec<ChangedValueReport>,
+    #[prost(message, repeated, tag = "5")]
+    pub(crate) cut_offs: Vec<abide_host::containment::CutOffReport>,
 }
 
 /// See [`abide_sdk::__private::ChangedValue`].

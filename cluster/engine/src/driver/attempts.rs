@@ -4,6 +4,7 @@
 //! whole node.
 
 mod budgets;
+mod finishing;
 mod held;
 mod limits;
 mod loans;
@@ -37,6 +38,8 @@ use crate::cluster::Cluster;
 use crate::cluster::wire::CodeStatus;
 use crate::metrics::DriverMetrics;
 pub(super) use budgets::{AttemptBudgets, SharedBudgets};
+use finishing::Finishing;
+pub(crate) use finishing::{KeptCommands, Relayer};
 use held::HeldAttempts;
 pub(crate) use limits::SlotLimit;
 use loans::Loans;
@@ -80,6 +83,7 @@ pub(super) struct Attempts {
     /// The revision of the cluster's settings that set the memory of flows.
     meta_revision: u64,
     loans: Loans,
+    finishing: Finishing,
     shared_flows: SharedFlows,
     /// Cleared when the node begins to stop.
     may_borrow: bool,
@@ -89,7 +93,7 @@ pub(super) struct Attempts {
 
 impl Attempts {
     pub(super) fn new(shared: &Shared, driver: DriverIndex, registry: &Registry, lender: Option<Lender>) -> Self {
-        let Shared { budgets, cluster, metrics, .. } = shared;
+        let Shared { budgets, cluster, metrics, relayer, .. } = shared;
         Self {
             due: VecDeque::new(),
             held_reads: BTreeMap::new(),
@@ -103,6 +107,7 @@ impl Attempts {
             lacks_memory: false,
             meta_revision: 0,
             loans: Loans::new(registry, lender, driver.count),
+            finishing: Finishing::new(Arc::clone(relayer)),
             shared_flows: SharedFlows::default(),
             may_borrow: true,
             cluster: cluster.clone(),
@@ -112,6 +117,7 @@ impl Attempts {
 
     pub(super) fn push_due(&mut self, invocation: InvocationId) {
         self.held.remove(invocation);
+        self.finishing.end(invocation);
         self.due.push_back(invocation);
     }
 
@@ -163,6 +169,9 @@ impl Attempts {
     /// Starts an attempt unless it is held or must wait for a slot.
     fn admit(&mut self, invocation: InvocationId, replicas: &mut Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         let partition = replicas.partition_of(invocation.partition_key);
+        if self.finishing.postpone(partition, invocation) {
+            return Ok(());
+        }
         let containment = host.handle().containment();
         let decide = |target: &Target, row: &InvocationRow| {
             let site = CodeSite::new(target, invocation);
@@ -242,11 +251,7 @@ impl Attempts {
         if std::mem::replace(&mut self.recovered, abandoned) == abandoned {
             return Ok(());
         }
-        let budgets = self.budgets.lock();
-        let unstarted: BTreeSet<_> = self.due.iter().chain(&budgets.granted[self.driver.number]).copied().collect();
-        let started: Vec<_> = budgets.limits.running().filter(|id| !unstarted.contains(id)).collect();
-        drop(budgets);
-        for id in started.into_iter().filter(|id| !self.loans.is_lent(*id)) {
+        for id in self.started(|id| !self.loans.is_lent(id)) {
             let partition = replicas.partition_of(id.partition_key);
             if let Some(term) = replicas.leadership(partition)
                 && let Some(row) = check_read(partition, replicas.view(partition).get::<Invocations>(&id))?
@@ -256,6 +261,13 @@ impl Attempts {
             }
         }
         Ok(())
+    }
+
+    /// Returns the matching attempts of all drivers that have a slot, except those that this one has yet to start.
+    pub(super) fn started(&self, matches: impl Fn(InvocationId) -> bool) -> Vec<InvocationId> {
+        let budgets = self.budgets.lock();
+        let unstarted: BTreeSet<_> = self.due.iter().chain(&budgets.granted[self.driver.number]).copied().collect();
+        budgets.limits.running().filter(|id| matches(*id) && !unstarted.contains(id)).collect()
     }
 
     /// Collects the slots that other drivers have freed. Returns an attempt that waited for memory and may start now.
@@ -273,6 +285,9 @@ impl Attempts {
 
     fn start(&mut self, invocation: InvocationId, replicas: &Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         let partition = replicas.partition_of(invocation.partition_key);
+        if self.finishing.postpone(partition, invocation) {
+            return Ok(());
+        }
         if let Some(term) = replicas.leadership(partition)
             && let Some(mut attempt) =
                 check_read(partition, load::attempt(replicas.partition(partition), partition, invocation, term))?
@@ -318,6 +333,7 @@ impl Attempts {
         self.held.remove(invocation);
         self.parts.remove(invocation);
         self.loans.end(invocation);
+        self.finishing.end(invocation);
         self.shared_flows.end(invocation);
         let mut budgets = self.budgets.lock();
         budgets.memory.forget(|waiting| waiting == invocation);
@@ -325,23 +341,26 @@ impl Attempts {
         self.due.extend(budgets.distribute(started, self.driver));
     }
 
-    /// Drops the attempts of a partition that this node no longer leads.
-    pub(super) fn abandon(&mut self, id: PartitionId, replicas: &Replicas) {
+    /// Drops the attempts of a partition that this node no longer leads. Returns the kept ones in ascending order.
+    pub(super) fn abandon(&mut self, id: PartitionId, replicas: &Replicas) -> Vec<InvocationId> {
+        let kept = self.finishing.abandon(id);
         let is_lost = |invocation: InvocationId| replicas.partition_of(invocation.partition_key) == id;
         self.due.retain(|invocation| !is_lost(*invocation));
         self.held_reads.retain(|_, held| !held.first().copied().is_some_and(is_lost));
         self.held.abandon(is_lost);
         self.parts.abandon(is_lost);
-        self.loans.abandon(is_lost);
-        self.shared_flows.abandon(is_lost);
+        let is_dropped = |invocation| is_lost(invocation) && kept.binary_search(&invocation).is_err();
+        self.loans.abandon(is_dropped);
+        self.shared_flows.abandon(is_dropped);
         let mut budgets = self.budgets.lock();
         budgets.memory.forget(is_lost);
         budgets.granted[self.driver.number].retain(|invocation| !is_lost(*invocation));
         let started = budgets.change_limits(&mut self.admitted, |limits| limits.abandon(is_lost));
         self.due.extend(budgets.distribute(started, self.driver));
+        kept
     }
 
-    /// Refuses further loans from other nodes. The next tick ends the current ones.
+    /// Refuses further loans from other nodes.
     pub(super) fn stop_borrowing(&mut self) {
         self.may_borrow = false;
     }

@@ -9,12 +9,13 @@ use abide_partition::{ChangedRows, FeedRequest};
 use crossbeam_channel::{Receiver, Sender, TrySendError};
 use tokio::sync::oneshot;
 
-use super::attempts::{LoanEvent, SlotLimit};
+use super::attempts::{KeptCommands, LoanEvent, Relayer, SlotLimit};
 use super::index::owner_of;
 use super::peers::{PeerInput, PeerQueues};
 use super::replicas::{LogPage, RewriteError, RewriteResponder, TrimDelay, TrimRequest};
 use super::requests::Query;
 use super::room::{QueueRoom, SHARES};
+use super::stopping::{StopPhase, StopReport};
 use crate::activity::Activity;
 use crate::request::Freshness;
 
@@ -36,6 +37,8 @@ pub(crate) enum Event {
     SlotWait(InvocationId, oneshot::Sender<Option<SlotLimit>>),
     /// Hands over every leadership that another node can take, then notifies the sender.
     Retire(oneshot::Sender<()>),
+    /// Ends the attempts of a stopping node.
+    Stopping(StopPhase, oneshot::Sender<StopReport>),
     /// Writes a final checkpoint and ends the loop.
     Stop,
 }
@@ -50,6 +53,7 @@ pub struct Events {
     pub(super) mail: Vec<Receiver<PeerInput>>,
     pub(super) siblings: PeerQueues,
     pub(super) activity: Activity,
+    pub(super) relayer: Relayer,
 }
 
 /// The sending ends of the drivers' bounded queues.
@@ -59,6 +63,7 @@ pub struct DriverHandle {
     rooms: Arc<[Arc<QueueRoom>]>,
     mail: PeerQueues,
     activity: Activity,
+    relayer: Relayer,
 }
 
 impl DriverHandle {
@@ -74,18 +79,39 @@ impl DriverHandle {
         let rooms: Arc<[_]> = senders.iter().map(|_| Arc::new(QueueRoom::new(capacity))).collect();
         let (siblings, mail) = PeerQueues::new(senders.len());
         let activity = Activity::default();
+        let relayer = Relayer::default();
         let handle = Self {
             events: senders.into(),
             rooms: Arc::clone(&rooms),
             mail: siblings.clone(),
             activity: activity.clone(),
+            relayer: Arc::clone(&relayer),
         };
-        (handle, Events { events, rooms, mail, siblings, activity })
+        (handle, Events { events, rooms, mail, siblings, activity, relayer })
     }
 
     /// Returns the recent statistics of this node's handlers.
     pub fn activity(&self) -> &Activity {
         &self.activity
+    }
+
+    pub(crate) fn count(&self) -> u32 {
+        u32::try_from(self.events.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Only the first call has an effect.
+    pub(crate) fn set_relayer(&self, relayer: Box<dyn Fn(KeptCommands) + Send + Sync>) {
+        self.relayer.get_or_init(|| relayer);
+    }
+
+    pub(crate) fn continue_stop(
+        &self,
+        driver: u32,
+        phase: StopPhase,
+    ) -> Result<oneshot::Receiver<StopReport>, Refusal> {
+        let (responder, report) = oneshot::channel();
+        // Each driver runs the partition with its own number.
+        self.try_send(PartitionId(driver), Event::Stopping(phase, responder)).map(|()| report)
     }
 
     /// Queues an input from another node. Returns `false` if it was dropped.
@@ -215,6 +241,7 @@ impl Port for DriverHandle {
                 | Event::Rewrite(_)
                 | Event::SlotWait(..)
                 | Event::Retire(_)
+                | Event::Stopping(..)
                 | Event::Stop => {
                     unreachable!("the queue returns the event that was sent")
                 }

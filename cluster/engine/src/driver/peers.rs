@@ -1,4 +1,4 @@
-//! Communicates with other nodes and drivers: frames, status reports, cuts and the handover before a shutdown.
+//! Communicates with other nodes and drivers: frames, status reports and cuts.
 
 mod board;
 mod cuts;
@@ -12,7 +12,6 @@ use abide_host::HostHandle;
 use abide_model::command::{Body, Command};
 use abide_model::id::{Millis, NodeId, PartitionId};
 use abide_partition::{Dropped, Message};
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::attempts::Attempts;
@@ -43,6 +42,8 @@ pub(super) struct Peers {
     node: NodeId,
     /// See [`super::DriverSettings::start`].
     start: u64,
+    /// See [`super::DriverSettings::build`].
+    build: u64,
     partitions: u32,
     driver: DriverIndex,
     siblings: PeerQueues,
@@ -51,8 +52,6 @@ pub(super) struct Peers {
     /// `None` on a node that cannot have peers.
     status: Option<Periodic>,
     unsaved: Option<Unsaved>,
-    /// Set permanently when the node begins to stop. The senders are notified once no leadership is left to hand over.
-    retiring: Option<Vec<oneshot::Sender<()>>>,
     cluster: Cluster,
     metrics: Arc<DriverMetrics>,
 }
@@ -70,6 +69,7 @@ impl Peers {
         Self {
             node: settings.node,
             start: settings.start,
+            build: settings.build,
             partitions: settings.partitions,
             driver,
             siblings: siblings.clone(),
@@ -77,7 +77,6 @@ impl Peers {
             outgoing: OutgoingFrames::new(sender, settings.bounds.window),
             status: settings.meta.then(|| Periodic::new(interval, now)),
             unsaved,
-            retiring: None,
             cluster: cluster.clone(),
             metrics: Arc::clone(metrics),
         }
@@ -151,7 +150,7 @@ impl Peers {
             return Ok(());
         }
         replicas.expire_exports()?;
-        let own = StatusPart { replicas: replicas.statuses(), leads_any: replicas.leads_any() };
+        let own = StatusPart { replicas: replicas.statuses(&attempts.keeping()), leads_any: replicas.leads_any() };
         if !self.driver.is_first() {
             self.board.post(self.driver, own, now);
             return Ok(());
@@ -168,7 +167,7 @@ impl Peers {
         let status = NodeStatus {
             boot: self.start,
             replicas: all.replicas,
-            stopping: stopping || self.retiring.is_some(),
+            stopping,
             code: attempts.code(),
             disk_delay_ms: Millis::of(disk.delay()),
             addresses: self.cluster.unrecorded_addresses(),
@@ -193,6 +192,10 @@ impl Peers {
             build: containment.crashes().facts().map_or(0, |facts| facts.build),
             has_open_proxy: self.cluster.has_open_proxy(),
             access_rules: self.cluster.own_names().access_rules(),
+            handlers_build: self.build,
+            held_level: self.cluster.held_level(),
+            awaits_steps: self.cluster.awaits_steps(),
+            has_just_restarted: self.cluster.has_just_restarted(),
         };
         locality.set_plan(super::locality::plan(&self.cluster, &status, self.partitions));
         for node in self.cluster.contacts() {
@@ -200,24 +203,6 @@ impl Peers {
         }
         self.cluster.record_status(self.node, status);
         host.format().set_peer_rules(self.cluster.rules_only_elsewhere());
-        Ok(())
-    }
-
-    pub(super) fn begin_retirement(&mut self, done: oneshot::Sender<()>) {
-        self.retiring.get_or_insert_default().push(done);
-        // Report it at once, so that other nodes do not pick this one as a leader.
-        self.make_status_due();
-    }
-
-    /// Hands over the leaderships of a retiring node, including those that it gains meanwhile.
-    pub(super) fn continue_retirement(&mut self, replicas: &mut Replicas) -> Result<(), Fatal> {
-        if let Some(waiting) = &mut self.retiring
-            && !replicas.transfer_all()?
-        {
-            for done in waiting.drain(..) {
-                let _ = done.send(());
-            }
-        }
         Ok(())
     }
 }

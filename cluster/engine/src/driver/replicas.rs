@@ -43,11 +43,13 @@ use changes::ChangeReporter;
 use checkpoint::Checkpoints;
 use compaction::Rewrite;
 pub(crate) use compaction::{RewriteError, RewriteResponder, TrimDelay, TrimRequest};
+pub(super) use leadership::REPORT_AGE_MAX;
 pub(super) use lifecycle::Presence;
 pub(super) use review::Review;
 use rounds::{ReadNames, Rounds};
 use snapshots::{Exports, Restores};
 pub(crate) use snapshots::{FinishedExport, Load, Loaded, Sending, SnapshotSender};
+pub(super) use successor::BEHIND_MAX;
 use sweeper::Sweeper;
 #[cfg(test)]
 pub(super) use sweeper::tests::GatedState;

@@ -46,6 +46,8 @@ pub(super) struct Requests {
     activations: u64,
     completions: metrics::Completions,
     flow_times: FlowTimes,
+    /// Set when the node stops. It could not finish further flows for their callers.
+    refuses_flows: bool,
 }
 
 impl Requests {
@@ -58,6 +60,7 @@ impl Requests {
             activations: 0,
             completions,
             flow_times: FlowTimes::default(),
+            refuses_flows: false,
         }
     }
 
@@ -70,7 +73,11 @@ impl Requests {
         attempts: &mut Attempts,
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
-        let HostRequest { partition, leadership, job } = request;
+        let HostRequest { partition, leadership, mut job } = request;
+        if let Job::Propose { body, waiter: None } = job {
+            let Some(body) = attempts.relay(body) else { return Ok(()) };
+            job = Job::Propose { body, waiter: None };
+        }
         let current = replicas.leadership(partition);
         if current != Some(leadership) {
             refuse_job(job, current.is_some(), attempts, host);
@@ -137,6 +144,10 @@ impl Requests {
         match query {
             Query::Call { ref invoke, .. } if let Some(refusal) = copies::held(invoke, host) => {
                 query.refuse(refusal);
+                Ok(())
+            }
+            Query::Call { ref invoke, .. } if self.refuses_flows && is_flow(invoke.target.as_ref()) => {
+                query.refuse(Refusal::ShuttingDown);
                 Ok(())
             }
             Query::Call { invoke, responder, .. } => self.propose_call(partition, invoke, responder, replicas),
@@ -369,6 +380,21 @@ impl Requests {
         self.waiters.in_flight()
     }
 
+    pub(super) fn refuse_flows(&mut self) {
+        self.refuses_flows = true;
+    }
+
+    /// Returns whether a caller waits for a stored invocation: a flow, or a turn that may be queued behind one.
+    pub(super) fn has_callers(&self, replicas: &Replicas) -> Result<bool, Fatal> {
+        for id in self.waiters.awaited() {
+            let partition = replicas.partition_of(id.partition_key);
+            if is_active(partition, id, replicas)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     pub(super) fn activity(&self) -> &Activity {
         self.completions.activity()
     }
@@ -462,6 +488,10 @@ fn refuse_job(job: Job, leads: bool, attempts: &mut Attempts, host: &mut HostQue
     }
 }
 
+fn is_flow(target: Option<&Target>) -> bool {
+    target.is_some_and(|target| target.form() == Form::Flow)
+}
+
 /// Returns whether the local replica satisfies `freshness` without a read round.
 fn is_fresh(partition: PartitionId, freshness: Freshness, replicas: &Replicas) -> bool {
     match freshness {
@@ -485,6 +515,11 @@ fn run_shared_turn(
     };
     if check_read(partition, replicas.partition(partition).is_away(invoke.target.as_ref()))? {
         let _ = responder.send(Err(Refusal::Invalid(abide_model::import::refusal("the key"))));
+        return Ok(());
+    }
+    if !replicas.partition(partition).admits_own_build() && !replicas.leads(partition) {
+        // This build may be unable to read the state that the active one has written.
+        let _ = responder.send(Err(Refusal::NotLeader));
         return Ok(());
     }
     let view = replicas.view(partition);

@@ -55,12 +55,16 @@ impl QueueRoom {
             Event::Loan(_) => Some(&self.stored),
             Event::Query(query) => match **query {
                 Query::Control { body: Body::Signal(_), .. } => None,
+                Query::Control { body: Body::Relay(_), .. } => Some(&self.stored),
                 Query::Control { .. } | Query::Inspect { .. } | Query::Tables { .. } => Some(&self.operators),
                 _ => None,
             },
-            Event::Feed(..) | Event::ReadLog(..) | Event::TrimAll(..) | Event::Rewrite(_) | Event::SlotWait(..) => {
-                Some(&self.operators)
-            }
+            Event::Feed(..)
+            | Event::ReadLog(..)
+            | Event::TrimAll(..)
+            | Event::Rewrite(_)
+            | Event::SlotWait(..)
+            | Event::Stopping(..) => Some(&self.operators),
             Event::Retire(_) | Event::Stop => None,
         }
     }

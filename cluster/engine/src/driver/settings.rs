@@ -27,6 +27,8 @@ pub struct DriverSettings {
     pub node: NodeId,
     /// A number that is unique to this start of the node.
     pub start: u64,
+    /// Identifies the program and its release. 0 if it has no handlers of its own.
+    pub build: u64,
     /// Whether the node runs the meta group, which it needs to have peers.
     pub meta: bool,
     /// Total overlay bytes at which checkpoints begin. Proposals stop at twice this size. Each driver has an equal

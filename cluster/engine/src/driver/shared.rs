@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use super::attempts::SharedBudgets;
+use super::attempts::{Relayer, SharedBudgets};
 use super::peers::{PeerQueues, StatusBoard};
 use super::settings::DriverSettings;
 use crate::cluster::Cluster;
@@ -25,4 +25,5 @@ pub(super) struct Shared {
     pub(super) siblings: PeerQueues,
     pub(super) board: StatusBoard,
     pub(super) budgets: SharedBudgets,
+    pub(super) relayer: Relayer,
 }

@@ -77,7 +77,8 @@ pub enum DeploymentError {
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
     #[error(
-        "`{service}` is {before} and would become {after}, which makes its state unreachable: set `breaking` to allow this"
+        "`{service}` is {before} and would become {after}, which makes its state unreachable: set `breaking` to allow \
+         this, or `overwrite` in an update"
     )]
     Kind { service: String, before: &'static str, after: &'static str },
     /// Existing invocations could not continue with the deployment's new manifest.
@@ -197,8 +198,7 @@ impl Deployments {
             sdk: sdk.unwrap_or_default(),
             credentials: credentials == Some(true),
             withholds_credentials: credentials == Some(false),
-            // Only a dry run shows this number; the machine assigns the real one.
-            revision: wanted.deployments.values().map(|row| row.revision).max().unwrap_or(0) + 1,
+            revision: self.next_revision(),
             metadata: new.metadata,
             ..address
         };
@@ -211,6 +211,22 @@ impl Deployments {
     /// Changes a deployment and keeps its revision.
     #[boxed]
     pub async fn change(&self, id: &str, change: DeploymentChange) -> Result<Registered, DeploymentError> {
+        self.update(id, change, Revision::Same).await
+    }
+
+    /// Changes a deployment and makes it the latest registration. Unlike a registration with `force`, this keeps its
+    /// request options, metadata and overrides.
+    #[boxed]
+    pub async fn activate(&self, id: &str, change: DeploymentChange) -> Result<Registered, DeploymentError> {
+        self.update(id, change, Revision::Next).await
+    }
+
+    async fn update(
+        &self,
+        id: &str,
+        change: DeploymentChange,
+        revision: Revision,
+    ) -> Result<Registered, DeploymentError> {
         self.check_features(if change.credentials == Some(false) {
             level::CREDENTIAL_REMOVAL
         } else {
@@ -236,12 +252,18 @@ impl Deployments {
             sdk: sdk.unwrap_or_default(),
             credentials: change.credentials.unwrap_or(before.credentials),
             withholds_credentials: change.credentials.map_or(before.withholds_credentials, |pass| !pass),
+            revision: if revision == Revision::Next { self.next_revision() } else { before.revision },
             ..address
         };
         if change.dry_run {
             return Ok(Registered { id: id.to_owned(), row, known: true });
         }
-        self.deploy(id.to_owned(), row, Some(before), Revision::Same).await
+        self.deploy(id.to_owned(), row, Some(before), revision).await
+    }
+
+    /// Returns the revision that a dry run shows. The machine assigns the real one.
+    fn next_revision(&self) -> u64 {
+        self.router.cluster().wanted().deployments.values().map(|row| row.revision).max().unwrap_or(0) + 1
     }
 
     /// Overrides the options of a deployment's service. Options absent from `overrides` keep their values. A new

@@ -10,8 +10,8 @@ mod leader;
 mod rule;
 mod submission;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use abide_host::trace::Tracer;
@@ -65,6 +65,15 @@ struct RefusedCopy {
 #[derive(Clone)]
 pub(super) struct RequestRouter(Arc<RouterInner>);
 
+/// A router that does not keep the drivers running.
+pub(super) struct WeakRouter(Weak<RouterInner>);
+
+impl WeakRouter {
+    pub(super) fn upgrade(&self) -> Option<RequestRouter> {
+        self.0.upgrade().map(RequestRouter)
+    }
+}
+
 struct RouterInner {
     registry: Registry,
     driver: DriverHandle,
@@ -95,6 +104,10 @@ impl RequestRouter {
             #[cfg(feature = "testing")]
             broken_rules: rule::BrokenRules::default(),
         }))
+    }
+
+    pub(super) fn downgrade(&self) -> WeakRouter {
+        WeakRouter(Arc::downgrade(&self.0))
     }
 
     fn is_deployed(&self, invoke: &Invoke) -> bool {

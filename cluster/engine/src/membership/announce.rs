@@ -70,7 +70,7 @@ pub async fn announce(engine: Engine, peers: Peers, join: Vec<String>, node: Nod
     }
     let refused = async move {
         tokio::select! {
-            refused = announce_to_meta(&engine, node, info) => refused,
+            refused = announce_offer(&engine, node, info) => refused,
             () = announce_to_peers(&engine, &peers, &join, &own) => None,
         }
     };
@@ -78,6 +78,18 @@ pub async fn announce(engine: Engine, peers: Peers, join: Vec<String>, node: Nod
         Some(error) = refused => error,
         error = until_too_old(&cluster) => error,
     }
+}
+
+/// Announces a held level in place of the build's own. After a rollback, the controller of `ce7490c0` would otherwise
+/// raise the level from the rows that this build has left.
+async fn announce_offer(engine: &Engine, node: NodeId, info: NodeInfo) -> Option<JoinError> {
+    let held = engine.cluster().held_level();
+    let features = held.max(engine.cluster().wanted().cluster.features);
+    if held > 0 && features < info.features {
+        // A refusal means that the level has risen beyond what this node knows.
+        announce_to_meta(engine, node, NodeInfo { features, ..info.clone() }).await?;
+    }
+    announce_to_meta(engine, node, info).await
 }
 
 /// Returns the refusal if the meta group finds this build too old.

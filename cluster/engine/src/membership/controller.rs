@@ -10,7 +10,7 @@ use abide_model::codec;
 use abide_model::command::{Body, MetaAction, MetaOrder, PlaceReplicas, RaiseFeatures, SetNodeState};
 use abide_model::effect::Answer;
 use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
-use abide_model::table::NodeState;
+use abide_model::table::{NodeRow, NodeState};
 use abide_placement::{Action, GroupSeen, Liveness, PlanLimits, ReplicaProgress, Seen, Wanted, plan};
 use tokio::time::Instant;
 
@@ -22,6 +22,8 @@ use crate::engine::Engine;
 use crate::shutdown::Stop;
 
 const INTERVAL: Duration = Duration::from_millis(500);
+/// Time for which a node that has stopped is expected back as part of a rollout.
+const ROLLOUT_SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// Runs the controller until the node stops.
 #[boxed]
@@ -121,10 +123,15 @@ pub fn send_group_change(engine: &Engine, sender: &dyn FrameSender, leader: Node
     }
 }
 
-/// Raises the cluster's feature level to the highest that all nodes support, provided that all of them are alive.
+/// Raises the cluster's feature level to the highest that all nodes offer, provided that all of them are alive.
 async fn raise_features(engine: &Engine, wanted: &Wanted, seen: &Seen) {
     let nodes = || wanted.nodes.iter().filter(|(_, row)| row.state() != NodeState::Removed);
-    let Some(level) = nodes().map(|(_, row)| row.features()).min() else { return };
+    let reports = engine.cluster().statuses();
+    // The report may still be that of the node's previous process, which had an older build and could hold nothing.
+    let offered = |(node, row): (&NodeId, &NodeRow)| {
+        row.features().min(reports.get(node).map_or(0, |report| report.status.offered_level()))
+    };
+    let Some(level) = nodes().map(offered).min() else { return };
     let all_alive = nodes().all(|(node, _)| seen.alive.get(node).is_some_and(|of| of.alive));
     if level > wanted.cluster.features && all_alive {
         let order = MetaOrder::new(MetaAction::RaiseFeatures(RaiseFeatures { level }));
@@ -155,7 +162,10 @@ impl LivenessTracker {
             let slow = report.get(node).is_some_and(|report| report.status.avoids_leading());
             let drivers = report.get(node).map_or(0, |report| report.status.drivers());
             let silent_ms = if alive { 0 } else { Millis::of(silent) };
-            seen.alive.insert(*node, Liveness { alive, silent_ms, slow, drivers });
+            let build = report.get(node).map_or(0, |report| report.status.handlers_build);
+            let is_deploying = |report: &LastStatus| report.status.stopping || report.status.has_just_restarted;
+            let in_rollout = report.get(node).is_some_and(is_deploying) && silent < ROLLOUT_SILENCE_MAX;
+            seen.alive.insert(*node, Liveness { alive, silent_ms, slow, drivers, build, in_rollout });
         }
         for (node, report) in &report {
             if seen.alive.get(node).is_some_and(|of| of.alive) {
@@ -168,6 +178,8 @@ impl LivenessTracker {
 
 /// Adds the groups that a node leads to `seen`. The highest term wins.
 pub fn groups(report: &LastStatus, seen: &mut Seen) {
+    let keeping = report.status.replicas.iter().filter(|replica| replica.has_kept_attempts);
+    seen.keeping.extend(keeping.map(|replica| (PartitionId(replica.partition), ReplicaId::from_u64(replica.replica))));
     for replica in report.status.replicas.iter().filter(|replica| replica.leads) {
         let known = seen.groups.entry(PartitionId(replica.partition)).or_default();
         if replica.term >= known.term {
@@ -193,6 +205,7 @@ fn group(report: &ReplicaStatus) -> GroupSeen {
         first_index: report.first,
         last_index: report.last,
         applied_index: report.applied,
+        active_build: report.active_build,
         progress: progress.collect(),
     }
 }
@@ -203,7 +216,6 @@ mod tests {
     use crate::cluster::SILENCE_MAX;
     use crate::cluster::wire::NodeStatus;
     use abide_model::hold::{CRASH_PAUSE_ENDING, Hold, HoldCause};
-    use abide_model::table::NodeRow;
 
     fn status(partition: u32, term: u64, node: u32) -> NodeStatus {
         let members = Some(abide_partition::Members::of([1, 2, 3]));

@@ -6,6 +6,7 @@ use abide_model::level;
 use tokio::time::Instant;
 
 use super::join::JoinError;
+use crate::cluster::wire::NodeStatus;
 use crate::cluster::{Claim, Cluster};
 
 /// Checks that this build has the feature level that the cluster uses.
@@ -31,13 +32,14 @@ pub(super) async fn until_too_old(cluster: &Cluster) -> JoinError {
 }
 
 /// Returns an upper bound for the feature level in force, even if this node's meta replica lags: a level takes effect
-/// only when every running node has it.
+/// only when every running node offers it.
 #[must_use]
 pub fn level_bound(cluster: &Cluster) -> u32 {
     let now = Instant::now();
     let unreported = u32::from(level::REPORTED_LEVELS - 1);
     let alive = cluster.statuses().into_values().filter(|report| report.is_alive(now));
-    let lowest = alive.map(|report| report.status.features.max(unreported)).fold(codec::features(), u32::min);
+    let own = NodeStatus { features: codec::features(), held_level: cluster.held_level(), ..NodeStatus::default() };
+    let lowest = alive.map(|report| report.status.offered_level().max(unreported)).fold(own.offered_level(), u32::min);
     lowest.max(cluster.wanted().cluster.features)
 }
 
@@ -75,7 +77,6 @@ mod tests {
     use futures_util::poll;
 
     use super::*;
-    use crate::cluster::wire::NodeStatus;
 
     fn wanted(nodes: u32, features: u32) -> Wanted {
         let nodes = (1..=nodes).map(|node| (NodeId(node), NodeRow::default())).collect();

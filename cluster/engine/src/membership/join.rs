@@ -10,6 +10,7 @@ use abide_model::codec;
 use abide_model::command::{Body, FoundCluster, JoinNode, MetaAction, MetaOrder, NodeInfo, SetSetting};
 use abide_model::effect::Answer;
 use abide_model::id::{NodeId, PartitionId};
+use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_model::setting::REPLICATION_FACTOR;
 use abide_peer::{Declined, Peers, RequestError};
@@ -297,6 +298,13 @@ pub(crate) async fn meta(engine: &Engine, action: MetaAction) -> Result<Answer, 
     engine.order_in(PartitionId::META, Body::Meta(MetaOrder::new(action))).await
 }
 
+/// The first value of the setting [`abide_model::setting::PARTITION_BUILDS`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PartitionBuilds {
+    Mixed,
+    One,
+}
+
 /// Records a new cluster in its meta group, and waits until this node sees it. Repeating the call has no effect.
 #[boxed]
 pub async fn found(
@@ -305,8 +313,11 @@ pub async fn found(
     partitions: u32,
     info: NodeInfo,
     replication_factor: u32,
+    builds: PartitionBuilds,
 ) -> Result<(), EngineError> {
-    let order = FoundCluster { cluster_id: cluster_id.to_owned(), partitions, node: 1, info: Some(info) };
+    let runs_one_build = builds == PartitionBuilds::One && info.features >= u32::from(level::ACTIVE_BUILDS);
+    let order =
+        FoundCluster { cluster_id: cluster_id.to_owned(), partitions, node: 1, info: Some(info), runs_one_build };
     let answer = meta(engine, MetaAction::Found(order)).await?;
     tracing::info!(?answer, "the cluster is founded");
     if answer == Answer::Done {
@@ -387,7 +398,8 @@ mod tests {
     async fn founder_after_its_answer_waits_for_the_tables() {
         let Founder { engine, events, host: _host } = Founder::new();
         let cluster = engine.cluster().clone();
-        let founding = tokio::spawn(async move { found(&engine, "c", 1, NodeInfo::default(), 3).await });
+        let founding =
+            tokio::spawn(async move { found(&engine, "c", 1, NodeInfo::default(), 3, PartitionBuilds::One).await });
         let until_idle = || tokio::time::sleep(Duration::from_millis(1));
 
         until_idle().await;
@@ -416,7 +428,9 @@ mod tests {
         ] {
             cluster.set_wanted(wanted);
             let engine = engine.clone();
-            let founding = tokio::spawn(async move { found(&engine, "c", 1, NodeInfo::default(), requested).await });
+            let founding = tokio::spawn(async move {
+                found(&engine, "c", 1, NodeInfo::default(), requested, PartitionBuilds::One).await
+            });
             let mut orders = Vec::new();
             while !founding.is_finished() {
                 tokio::task::yield_now().await;

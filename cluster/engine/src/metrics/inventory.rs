@@ -161,6 +161,7 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_host_blocked_threads", Gauge, &["service", "handler"], "threads", "Threads that have been in one call of user code for more than a second."),
     doc("abide_host_threads_replaced_total", Counter, &[], "threads", "Handler threads that were replaced because user code blocked them."),
     doc("abide_host_flow_interruptions_total", Counter, &[], "attempts", "Attempts whose running steps are repeated, because other code blocked their thread."),
+    doc("abide_steps_cut_off_total", Counter, &["reason"], "steps", "Running steps that were dropped and run again. An attempt counts as one step if its node cannot name them."),
     doc("abide_holds", Gauge, &["cause"], "holds", "Holds in the cluster, as this node knows them: paused, quarantined, stuck."),
     doc("abide_flows_waiting_for_slots", Gauge, &[], "attempts", "Attempts that wait for a slot of `limits.flows` or of a handler's `concurrency`."),
     doc("abide_host_mailbox_depth", Gauge, &["shard"], "calls", "Direct calls that wait for a handler thread."),

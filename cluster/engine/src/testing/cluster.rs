@@ -11,6 +11,7 @@
 //! | `network` | frames, requests and snapshots in flight |
 //! | `forwarding` | broken connections and canaries for forwarded requests |
 //! | `leaders` | moves all leaderships to one node |
+//! | `stop` | stops a node gracefully |
 //! | `hooks` | access to disks, frames and replicas for the simulator |
 
 mod forwarding;
@@ -20,6 +21,7 @@ mod leaders;
 mod network;
 mod node;
 mod process;
+mod stop;
 
 use std::cell::RefCell;
 use std::fmt;
@@ -51,6 +53,7 @@ use crate::driver::PeerInput;
 pub use crate::driver::Rule;
 use crate::driver::inspect::Probe;
 use crate::engine::{Engine, Order};
+pub use crate::membership::join::PartitionBuilds;
 use crate::random;
 use crate::request::Retention;
 pub use abide_partition::TAIL_BYTES;
@@ -82,6 +85,10 @@ pub fn now() -> Millis {
 pub struct ClusterPlan {
     /// The handlers of each node until [`SimulatedCluster::deploy`] changes them.
     pub registry: Registry,
+    /// The fingerprint of `registry` until [`SimulatedCluster::set_build`] changes it. 0 is a node without a build.
+    pub build: u64,
+    /// The setting with which the cluster is founded.
+    pub partition_builds: PartitionBuilds,
     /// Number of partitions, at least 1.
     pub partitions: u32,
     /// The seed of all randomness.
@@ -139,6 +146,8 @@ impl ClusterPlan {
     pub fn new(registry: Registry, seed: u64) -> Self {
         Self {
             registry,
+            build: 0,
+            partition_builds: PartitionBuilds::Mixed,
             partitions: 2,
             seed,
             threads: 2,
@@ -236,7 +245,7 @@ impl SimulatedCluster {
     pub fn add(&self, ahead: Duration) -> usize {
         let place = self.len();
         let hooks = MachineHooks { hooks: Arc::clone(&self.0.plan.hooks), place };
-        let machine = ClusterMachine::new(Millis::of(ahead), self.0.plan.registry.clone(), hooks);
+        let machine = ClusterMachine::new(Millis::of(ahead), &self.0.plan, hooks);
         self.0.machines.borrow_mut().push(machine);
         self.0.running.borrow_mut().push(None);
         self.start(place);
@@ -284,6 +293,11 @@ impl SimulatedCluster {
             panic!("{conflict}");
         }
         self.0.machines.borrow_mut()[place].registry = registry;
+    }
+
+    /// Sets the fingerprint of the code at `place`. It takes effect at the node's next start.
+    pub fn set_build(&self, place: usize, build: u64) {
+        self.0.machines.borrow_mut()[place].build = build;
     }
 
     /// Aborts the main task of a process, and propagates its panic if it had one.
@@ -366,7 +380,7 @@ impl SimulatedCluster {
         self.0.network.set_pace(pace);
     }
 
-    /// Breaks the connections of `breaks` in 10,000 forwarded calls and sends from now on.
+    /// Breaks the connections of `breaks` in 10,000 forwarded calls, sends and relays from now on.
     #[doc(hidden)]
     pub fn disturb_forwarding(&self, breaks: u64, canary: Option<WireCanary>) {
         self.0.network.disturb_forwarding(breaks, canary);

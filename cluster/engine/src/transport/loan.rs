@@ -110,9 +110,12 @@ fn wire_event(event: AttemptEvent) -> (WireAttemptEvent, usize) {
     match event {
         AttemptEvent::Entry { index, entry } => {
             let bytes = entry.payload.len();
-            (WireAttemptEvent { index, entry: Some(entry) }, bytes)
+            (WireAttemptEvent { index, entry: Some(entry), urgency: None }, bytes)
         }
-        AttemptEvent::Durable => (WireAttemptEvent { index: 0, entry: None }, 0),
+        AttemptEvent::Durable => (WireAttemptEvent::default(), 0),
+        AttemptEvent::Finish(urgency) => {
+            (WireAttemptEvent { urgency: Some(urgency.into()), ..WireAttemptEvent::default() }, 0)
+        }
     }
 }
 

@@ -132,7 +132,8 @@ impl Partition {
         for command in entry.commands {
             match &command.body {
                 Some(Body::OutboxAck(ack)) => self.shipping.acknowledged(PartitionId(ack.by), ack.up_to),
-                Some(Body::LeaderStart(start)) if leads => self.started(start.term),
+                Some(Body::LeaderStart(start)) if leads => self.on_own_start(start),
+                Some(Body::Activate(row)) => self.active_build = row.clone(),
                 Some(Body::Control(order)) if order.verb() == Verb::Purge => self.applied.last_purge = raft_entry.index,
                 _ => {}
             }
@@ -164,6 +165,12 @@ impl Partition {
                 recent.observe(raft_entry.index, token, &transition.effects);
             }
             if !leads {
+                if self.observes {
+                    let is_observed = |effect: &mut Effect| {
+                        matches!(effect, Effect::Notify { .. } | Effect::Appended { .. } | Effect::Abort { .. })
+                    };
+                    self.outputs.extend(transition.effects.extract_if(.., is_observed).map(Output::Observed));
+                }
                 transition
                     .effects
                     .retain(|effect| matches!(effect, Effect::ErasureBegan { .. } | Effect::Erased { .. }));
@@ -195,16 +202,6 @@ impl Partition {
         }
         self.outputs.push_back(Output::Applied { index: raft_entry.index, commands });
         Ok(())
-    }
-
-    /// Marks the leader as ready, once it has applied all earlier terms.
-    fn started(&mut self, term: u64) {
-        if let Some(leadership) = &mut self.leadership
-            && leadership.term == term
-        {
-            leadership.started = true;
-            self.outputs.push_back(Output::Leading { term });
-        }
     }
 
     /// Returns the commands in an entry.

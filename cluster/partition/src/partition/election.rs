@@ -15,10 +15,24 @@ const CAMPAIGN_STAGGER_TICKS: u32 = 3;
 #[derive(Debug)]
 pub(super) struct Leadership {
     pub(super) term: u64,
-    /// Whether its first command is applied: the tables hold everything that any earlier leader committed.
-    pub(super) started: bool,
+    pub(super) phase: LeaderPhase,
     /// Earliest timer that is not being fired yet.
     pub(super) next_timer: Option<Millis>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LeaderPhase {
+    Elected,
+    /// See [`Partition::is_fenced`].
+    Fenced,
+    /// Its first command is applied: the tables hold everything that any earlier leader committed.
+    Started,
+}
+
+impl Leadership {
+    pub(super) fn is_started(&self) -> bool {
+        self.phase == LeaderPhase::Started
+    }
 }
 
 /// The facts about elections that raft-rs does not keep.
@@ -80,7 +94,7 @@ impl Partition {
     /// may campaign at any time, and the message reveals no unsynced state.
     pub(super) fn send_timeout_now(&mut self, replica: u64) {
         let own = self.settings.replica;
-        if let Some(leadership) = self.leadership.as_ref().filter(|leadership| leadership.started)
+        if let Some(leadership) = self.leadership.as_ref().filter(|leadership| leadership.is_started())
             && replica != own
             && self.applied.voters.contains(&replica)
         {
@@ -135,8 +149,8 @@ impl Partition {
             // Another replica may have led in between, so the shell must drop its state too.
             self.outputs.push_back(Output::Following { term, leader: None });
         }
-        self.leadership = Some(Leadership { term, started: false, next_timer: None });
-        self.proposals.begin_term(term);
+        self.leadership = Some(Leadership { term, phase: LeaderPhase::Elected, next_timer: None });
+        self.proposals.begin_term(self.leader_start(term));
     }
 
     /// Drops all leader state.

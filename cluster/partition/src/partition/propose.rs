@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use abide_machine::size;
-use abide_model::command::{Access, Body, Command, Entry as CommandEntry, Form, LeaderStart, Target};
+use abide_model::command::{Access, Body, Command, Entry as CommandEntry, Form, Target};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::limits::{COMMANDS_PER_ENTRY_MAX, ENTRY_BYTES_SOFT_MAX, WRITE_BYTES_SOFT_MAX};
@@ -78,8 +78,8 @@ impl Proposals {
     }
 
     /// Queues the first command of a leadership. Once it is applied, so are the entries of all earlier terms.
-    pub(super) fn begin_term(&mut self, term: u64) {
-        self.push_front(Command::new(Body::LeaderStart(LeaderStart { term })));
+    pub(super) fn begin_term(&mut self, start: Command) {
+        self.push_front(start);
         self.queued = self.pending.len() as u64;
     }
 

@@ -47,7 +47,7 @@ impl Partition {
     /// raft-rs silently drops reads until the leader commits in its term (row B.6). The shell retries after
     /// [`Output::Leading`].
     pub(super) fn read(&mut self, context: u64) {
-        if self.leadership.as_ref().is_some_and(|leadership| !leadership.started) {
+        if self.leadership.as_ref().is_some_and(|leadership| !leadership.is_started()) {
             return;
         }
         self.raft.read_index(context.to_be_bytes().to_vec());

@@ -121,6 +121,7 @@ impl Partition {
         self.now = self.now.max(Millis(applied.log_time));
         self.take_features(applied.entry_version);
         self.applied = applied;
+        self.load_active_build()?;
         self.hashes.clear();
         // The skipped entries may have purged these flows or reused their ids.
         self.finished = FinishedFlows::new(self.settings.finished_bytes);

@@ -281,3 +281,44 @@ fn placement_order_distinguishes_new_replicas() {
     assert_eq!(world.order(MetaAction::Place(order)), Answer::Done);
     assert_eq!(world.row(P0).on(NodeId(2)), Some(second(2)));
 }
+
+/// Returns three nodes on which n1 leads all six partitions.
+fn lopsided() -> (ModelCluster, crate::Seen) {
+    let world = ModelCluster::settled(6, 3);
+    let mut seen = world.seen();
+    for group in seen.groups.values_mut() {
+        let first = ReplicaId::first(NodeId(1));
+        if let Some(progress) = group.progress.remove(&first) {
+            group.progress.insert(group.leader.unwrap(), progress);
+        }
+        group.leader = Some(first);
+        group.leader_since_ms = world.limits.settle_ms;
+    }
+    (world, seen)
+}
+
+fn successors(world: &ModelCluster, seen: &crate::Seen) -> BTreeSet<NodeId> {
+    let target = |action| match action {
+        Action::Transfer { to, .. } => Some(to.node),
+        _ => None,
+    };
+    crate::plan(&world.wanted(), seen, &world.limits).into_iter().filter_map(target).collect()
+}
+
+#[test]
+fn balance_during_a_rollout_moves_no_leader() {
+    let (world, mut seen) = lopsided();
+    assert_eq!(successors(&world, &seen), [NodeId(2), NodeId(3)].into());
+    seen.alive.get_mut(&NodeId(2)).unwrap().in_rollout = true;
+    assert_eq!(successors(&world, &seen), [].into());
+}
+
+#[test]
+fn balance_skips_nodes_without_the_active_build() {
+    let (world, mut seen) = lopsided();
+    seen.groups.values_mut().for_each(|group| group.active_build = 1);
+    for (node, liveness) in &mut seen.alive {
+        liveness.build = if *node == NodeId(2) { 2 } else { 1 };
+    }
+    assert_eq!(successors(&world, &seen), [NodeId(3)].into());
+}

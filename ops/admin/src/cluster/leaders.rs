@@ -113,6 +113,13 @@ fn next_step(view: &ClusterView, partition: PartitionId, to: NodeId) -> Result<T
         let follows = group.learners.iter().any(|learner| learner.node == to);
         return refuse(if follows { "its replica has no vote yet" } else { "it has no replica of this partition" });
     };
+    let build = view.reports.get(&to).map_or(0, |reported| reported.status.handlers_build);
+    if group.active_build != 0 && group.active_build != build {
+        if placement.pinned_node().is_some() {
+            return Ok(TransferStep::Wait("the partition has not switched to its build"));
+        }
+        return refuse("it runs another build than the partition; pin the leader to try that build");
+    }
     if !view.can_lead(group, successor) {
         return Ok(TransferStep::Wait("its replica has not caught up"));
     }

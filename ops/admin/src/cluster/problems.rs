@@ -285,7 +285,7 @@ fn few_nodes(view: &ClusterView) -> Option<Problem> {
 /// Reports nodes that hold back the feature level.
 fn builds(view: &ClusterView) -> Option<Problem> {
     let nodes = view.wanted.nodes.iter().filter(|(_, row)| row.state() != NodeState::Removed);
-    let levels: BTreeMap<NodeId, u32> = nodes.map(|(node, row)| (*node, row.features())).collect();
+    let levels: BTreeMap<NodeId, u32> = nodes.map(|(node, row)| (*node, view.build_level(*node, row))).collect();
     let lowest = *levels.values().min()?;
     let highest = *levels.values().max()?;
     let behind: Vec<_> =
@@ -317,7 +317,8 @@ fn of_partitions(view: &ClusterView) -> Vec<Problem> {
 
 fn of_partition(view: &ClusterView, partition: PartitionId) -> Vec<(Severity, String)> {
     let Some((group, leader)) = view.group(partition).and_then(|group| Some((group, group.leader?))) else {
-        return vec![(Severity::Bad, leaderless(view, partition))];
+        let severity = if view.is_changing_leader(partition) { Severity::Note } else { Severity::Bad };
+        return vec![(severity, leaderless(view, partition))];
     };
     let mut found = Vec::new();
     let comparison = compare(view, partition);

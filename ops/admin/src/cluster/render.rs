@@ -27,6 +27,7 @@ pub(super) fn node(view: &ClusterView, node: NodeId) -> Node {
     });
     let build = info.filter(|info| !info.build.is_empty()).map(|info| NodeBuild::parse(&info.build));
     let expiry = status.and_then(|status| status.certificates.values().min());
+    let build_id = view.reports.get(&node).map(|reported| reported.status.handlers_build).filter(|build| *build != 0);
     Node {
         id: node.to_string(),
         address: info.and_then(|info| text(&info.address)),
@@ -50,7 +51,9 @@ pub(super) fn node(view: &ClusterView, node: NodeId) -> Node {
         logs_ahead_ms: view.logs_ahead_ms(node),
         build: build.map(|build| build.version.to_owned()),
         release: build.and_then(|build| build.release).map(str::to_owned),
-        features: info.map(|info| info.features),
+        features: info.and(row).map(|row| view.build_level(node, row)),
+        held_level: view.reports.get(&node).map(|reported| reported.status.held_level).filter(|level| *level > 0),
+        fingerprint: build_id.map(|build| format!("{build:016x}")),
         boot: view.reports.get(&node).map(|reported| reported.status.boot),
         joined_at: row.map(|row| Time(Millis(row.joined_at))),
         leaders: leads.len(),

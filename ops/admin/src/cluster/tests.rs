@@ -112,12 +112,11 @@ fn replica_status(partition: u32, replica: u64, leader: u64, term: u64) -> Repli
         committed: 100,
         applied: if leads { 100 } else { 98 },
         durable: 90,
-        copy_of: None,
         members: leads.then(|| Members::of([1, 2, 3])),
         progress: if leads { [1, 2, 3].into_iter().map(follower).collect() } else { Vec::new() },
         hashes: vec![HashPoint { index: 64, hash: 7 }],
         leads_for_ms: 60_000,
-        saved: None,
+        ..ReplicaStatus::default()
     }
 }
 

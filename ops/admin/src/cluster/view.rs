@@ -15,7 +15,7 @@ use super::super::answer::AdminError;
 use super::text::named;
 use abide_engine::clock;
 use abide_engine::cluster::wire::ReplicaStatus;
-use abide_engine::cluster::{Claim, Cluster, LastStatus, Unreached};
+use abide_engine::cluster::{Availability, Claim, Cluster, LastStatus, SILENCE_MAX, Unreached};
 use abide_engine::membership::controller;
 
 /// The desired and the reported state of the cluster.
@@ -32,6 +32,8 @@ pub(super) struct ClusterView {
     pub(super) unreached: BTreeMap<NodeId, Unreached>,
     /// Set if another cluster claims this node as a member.
     pub(super) claim: Option<Claim>,
+    /// The partitions with a quorum whose last leader has reported recently.
+    recently_led: BTreeSet<PartitionId>,
     now: Instant,
 }
 
@@ -43,13 +45,20 @@ impl ClusterView {
         let now = Instant::now();
         let unreached = cluster.unreached();
         let claim = cluster.claim();
-        let mut view = Self { own_node, wanted, reports, seen: Seen::default(), unreached, claim, now };
+        let is_recent =
+            |state: &Availability| state.serves && state.leader_silent.is_some_and(|silent| silent < SILENCE_MAX);
+        let states = cluster.availability(wanted.placements.keys().copied());
+        let recently_led = states.into_iter().filter(|(_, state)| is_recent(state)).map(|(id, _)| id).collect();
+        let mut view = Self { own_node, wanted, reports, seen: Seen::default(), unreached, claim, recently_led, now };
         let mut seen = Seen::default();
         for node in view.nodes() {
             let alive = view.is_alive(node);
             let silent_ms = if alive { 0 } else { view.silent(node).map_or(u64::MAX, Millis::of) };
             let drivers = view.reports.get(&node).map_or(0, |reported| reported.status.drivers());
-            seen.alive.insert(node, Liveness { alive, silent_ms, slow: view.disk_delay_ms(node).is_some(), drivers });
+            seen.alive.insert(
+                node,
+                Liveness { alive, silent_ms, slow: view.disk_delay_ms(node).is_some(), drivers, ..Liveness::default() },
+            );
         }
         for (_, reported) in view.reports.iter().filter(|(node, _)| view.is_alive(**node)) {
             controller::groups(reported, &mut seen);
@@ -81,6 +90,12 @@ impl ClusterView {
     /// Returns whether a node reports that it is stopping.
     pub(super) fn is_stopping(&self, node: NodeId) -> bool {
         self.is_alive(node) && self.reports.get(&node).is_some_and(|reported| reported.status.stopping)
+    }
+
+    /// Returns the feature level of a node's build. The row of a node that holds a level has only that one.
+    pub(super) fn build_level(&self, node: NodeId, row: &NodeRow) -> u32 {
+        let holding = self.reports.get(&node).filter(|reported| reported.status.held_level > 0);
+        holding.map_or(row.features(), |reported| reported.status.features)
     }
 
     pub(super) fn is_disk_low(&self, node: NodeId) -> bool {
@@ -138,6 +153,11 @@ impl ClusterView {
     /// Returns the leader's report of a group, or `None` if no live leader is known.
     pub(super) fn group(&self, partition: PartitionId) -> Option<&GroupSeen> {
         self.seen.groups.get(&partition).filter(|group| group.leader.is_some())
+    }
+
+    /// Returns whether a partition without a known leader is most likely between two reports of a handover.
+    pub(super) fn is_changing_leader(&self, partition: PartitionId) -> bool {
+        self.recently_led.contains(&partition)
     }
 
     /// Returns the last reported status of a replica.

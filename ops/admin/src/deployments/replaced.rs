@@ -13,7 +13,8 @@ pub(super) fn overrides(before: &[(String, DeploymentRow)], new: &DeploymentRow)
     let notice = |service: &String| {
         let rows = offers.iter().filter(|(_, names)| names.contains(service));
         let (current, _) = rows.max_by_key(|(row, _)| row.revision)?;
-        let options = option_names(current.overrides.iter().find(|set| set.service == *service)?);
+        let ended = current.overrides.iter().find(|set| set.service == *service && !new.overrides.contains(set))?;
+        let options = option_names(ended);
         (!options.is_empty()).then(|| DeploymentNotice {
             message: format!(
                 "Warning: this registration ends the overrides of `{service}`: {}. To keep an option, declare it in \
@@ -78,6 +79,7 @@ mod tests {
         let mut before = vec![("a".to_owned(), DeploymentRow { overrides: vec![private], ..row("Mail", 1, 6) })];
         assert!(overrides(&before, &row("Mail", 2, 6))[0].message.contains("`Mail`: `public = false`"));
         assert!(overrides(&before, &row("Other", 2, 6)).is_empty());
+        assert!(overrides(&before, &before[0].1).is_empty(), "an activation keeps them");
         before.push(("b".to_owned(), row("Mail", 2, 6)));
         assert!(overrides(&before, &row("Mail", 3, 6)).is_empty());
     }

@@ -11,7 +11,7 @@ use super::nodes;
 use crate::text::{Style, Tone, clean, count, date};
 
 /// The settings shown in the status. `config get` shows all.
-const SETTINGS: [&str; 2] = ["replication_factor", "log_level"];
+const SETTINGS: [&str; 3] = ["replication_factor", "partition_builds", "log_level"];
 
 /// Renders the cluster as the node at `address` reports it.
 pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String {
@@ -26,7 +26,9 @@ pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String 
         ("partitions", count_partitions(&cluster.partitions)),
         ("builds", builds(&cluster.nodes)),
         ("releases", releases(&cluster.nodes)),
+        ("programs", programs(&cluster.nodes)),
         ("features", format!("level {}", cluster.features)),
+        ("rollback", rollback(cluster)),
         ("backup", cluster.backups.as_ref().map(|backups| backup(backups, &name, style)).unwrap_or_default()),
         ("restorable", continuous.map(restorable).unwrap_or_default()),
         ("settings", settings.collect::<Vec<_>>().join(", ")),
@@ -50,13 +52,41 @@ fn builds(nodes: &[Node]) -> String {
 
 /// `1.4 on n1 n2, 1.5 on n3`. A narrow terminal drops that column too.
 fn releases(nodes: &[Node]) -> String {
-    let mut by_release = BTreeMap::<_, Vec<_>>::new();
+    grouped(nodes, |node| node.release.as_deref()).join(", ")
+}
+
+/// Lists the fingerprints only if they differ, because they then decide which nodes lead.
+fn programs(nodes: &[Node]) -> String {
+    let groups = grouped(nodes, |node| node.fingerprint.as_deref());
+    if groups.len() > 1 { groups.join(", ") } else { String::new() }
+}
+
+/// Returns `VALUE on NODES` for each value that members have.
+fn grouped<'a>(nodes: &'a [Node], value: impl Fn(&'a Node) -> Option<&'a str>) -> Vec<String> {
+    let mut by_value = BTreeMap::<_, Vec<_>>::new();
     for node in nodes.iter().filter(|node| node.state != Some(NodeState::Removed)) {
-        if let Some(release) = &node.release {
-            by_release.entry(release).or_default().push(node.id.as_str());
+        if let Some(value) = value(node) {
+            by_value.entry(value).or_default().push(node.id.as_str());
         }
     }
-    by_release.iter().map(|(release, ids)| format!("{release} on {}", ids.join(" "))).collect::<Vec<_>>().join(", ")
+    by_value.iter().map(|(value, ids)| format!("{value} on {}", ids.join(" "))).collect()
+}
+
+/// Says whether the nodes can return to an earlier version of Abide.
+fn rollback(cluster: &Cluster) -> String {
+    let level = cluster.features;
+    let members = || cluster.nodes.iter().filter(|node| node.state != Some(NodeState::Removed));
+    if members().all(|node| node.features.is_none_or(|features| features <= level)) {
+        return format!("not possible to a version of Abide below level {level}");
+    }
+    let holders: Vec<_> = members()
+        .filter(|node| node.held_level.is_some_and(|held| held <= level))
+        .map(|node| node.id.as_str())
+        .collect();
+    match holders.is_empty() {
+        true => format!("possible to level {level}, until the last node is upgraded"),
+        false => format!("possible to level {level}, while `upgrade.hold_level` is set on {}", holders.join(" ")),
+    }
 }
 
 fn backup(backups: &Backups, cluster_id: &str, style: &Style) -> String {

@@ -92,6 +92,7 @@ fn status_shows_nodes_and_problems() {
            partitions  2 partitions and meta, which n1 leads; 1 without a leader\n  \
            builds      0.1.0\n  \
            features    level 1\n  \
+           rollback    not possible to a version of Abide below level 1\n  \
            settings    replication_factor 3\n\
          \n\
          NODE  STATE     ALIVE        LEADERS  REPLICAS  ZONE  PEER           BUILD  LEADS\n\
@@ -116,6 +117,10 @@ fn status_shows_nodes_and_problems() {
     }
     assert!(shown(&cluster).contains("\n  releases    1.4 on n2, 1.5 on n1\n"));
     assert!(shown(&cluster).contains(" 8  1.5 "));
+    cluster.nodes[0].features = Some(2);
+    assert!(shown(&cluster).contains("\n  rollback    possible to level 1, until the last node is upgraded\n"));
+    cluster.nodes[0].held_level = Some(1);
+    assert!(shown(&cluster).contains(" possible to level 1, while `upgrade.hold_level` is set on n1\n"));
     cluster.problems.clear();
     assert!(shown(&cluster).ends_with("No problems right now.\n"));
     let narrow = Style { width: Some(60), ..style() };

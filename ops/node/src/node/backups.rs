@@ -21,7 +21,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::runtimes::{BackgroundRuntime, background};
-use super::{ABANDON_TIME, EXIT_FATAL, StartError, StopOutcome};
+use super::stop::ABANDON_TIME;
+use super::{EXIT_FATAL, StartError, StopOutcome};
 
 /// Time between two checks for other disks and clusters in the store.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -144,10 +145,19 @@ impl NodeBackups {
         Ok(Self { duties, stop, stop_timeout: config.snapshot.stop_timeout, keeper, heartbeat, runtime })
     }
 
-    /// Stops the archive early, unless this node is the only one and must save a last cut.
-    pub(super) fn begin_stop(&self, was_ready: bool) {
-        if !was_ready || !self.duties.is_only_member() || self.stop_timeout.is_zero() {
-            self.stop.request();
+    pub(super) fn saves_last_cut(&self) -> bool {
+        self.duties.is_only_member() && !self.stop_timeout.is_zero()
+    }
+
+    /// Stops the archive of a node that saves no last cut.
+    pub(super) fn stop_early(&self) {
+        self.stop.request();
+    }
+
+    /// The last cut reports a failure, because it would meet the same one.
+    pub(super) async fn save_early_cut(&self) {
+        if self.duties.save_cut().await.is_ok() {
+            tracing::info!("saved a backup before the wait for steps ends");
         }
     }
 

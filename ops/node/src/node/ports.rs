@@ -10,8 +10,9 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::StartError;
 use super::certificates::ListenerCertificates;
-use super::{DRAIN_TIME, StartError};
+use super::stop::DRAIN_TIME;
 use crate::open_files::FileBudget;
 use crate::operators;
 

@@ -30,11 +30,12 @@ use abide_engine::membership::announce::{announce, check_cluster};
 use abide_engine::membership::controller;
 use abide_engine::membership::fitness::{check_features, level_bound};
 use abide_engine::membership::join;
-use abide_engine::membership::join::{Callers, ClusterSearch, LISTEN_TIME};
+use abide_engine::membership::join::{Callers, ClusterSearch, LISTEN_TIME, PartitionBuilds};
 use abide_engine::request::Retention;
 use abide_engine::transport::Transport;
 use abide_engine::transport::{loan, transfer};
 use abide_engine::{clock, metrics, random};
+use abide_host::containment::Containment;
 use abide_host::locality::Locality;
 use abide_host::{Host, HostSettings};
 use abide_ingress::ingress::{self, Ingress, RouterContext, RouterFactory};
@@ -52,6 +53,7 @@ use abide_storage::{
     DataDir, Expected, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, FormatGuard, Identity,
     PendingDataDir, next_start,
 };
+use sha2::{Digest as _, Sha256};
 
 use super::backups::{FolderOrigin, NodeBackups, restore_if_wanted};
 use super::disk::DataDisk;
@@ -60,10 +62,8 @@ use super::last_words::{RunningNode, Witness};
 use super::memory::StorageMemory;
 use super::ports::{ListenAddresses, Ports, bind};
 use super::runtimes::Runtimes;
-use super::{
-    ABANDON_TIME, DRAIN_TIME, ExportThread, Exporter, Node, StartError, crash_pause, crashes, second_cluster,
-    subscriptions,
-};
+use super::stop::{ABANDON_TIME, DRAIN_TIME};
+use super::{ExportThread, Exporter, Node, StartError, crash_pause, crashes, second_cluster, subscriptions};
 use crate::open_files::FileBudget;
 
 /// The supported versions of the peer protocol.
@@ -292,6 +292,10 @@ fn open(
     let cluster = Cluster::new(*node);
     let disk = DataDisk::new(config);
     disk.publish(&cluster);
+    cluster.hold_level(config.upgrade().hold_level);
+    if member.is_known {
+        cluster.note_restart();
+    }
     cluster.set_own_address(&member.info.address, member.peers.boot_id());
     let known = cluster.clone();
     let log = FormatGuard::new(log, &data, move || level_bound(&known)).with_state(&state);
@@ -305,11 +309,13 @@ fn open(
     let witness = Witness::register(handlers.containment.clone(), config.handlers.quarantine_keys_max);
     let started = exporter.map(|it| it.start(&identity.cluster_id, *node, start.version, handlers.format.clone()));
     let (tracer, exporter) = started.transpose().map_err(export_failed)?.unzip();
+    let build = handlers_build(registry, start.build, &handlers.containment);
     let host = Host::start((*registry).clone(), driver.clone(), HostSettings { tracer, ..handlers })?;
     let settings = DriverSettings {
         partitions,
         node: *node,
         start: member.start,
+        build,
         meta: true,
         overlay_bytes: memory.overlay.bytes(),
         checkpoint_interval: config.storage.checkpoint_interval,
@@ -351,6 +357,25 @@ fn open(
     Ok(OpenedNode { cluster, host, witness, driver_threads, archive, exporter })
 }
 
+/// Returns the value of [`DriverSettings::build`]. The name of the release alone would not do, because many programs
+/// keep theirs over several deploys.
+fn handlers_build(registry: &Registry, build: NodeBuild<'_>, containment: &Containment) -> u64 {
+    if registry.bound().next().is_none() {
+        return 0;
+    }
+    let program = containment.crashes().facts().map_or(0, |facts| facts.build);
+    let hash = Sha256::new_with_prefix(program.to_le_bytes()).chain_update(build.to_string()).finalize();
+    u64::from_le_bytes(*hash.first_chunk().expect("the hash has 32 bytes"))
+}
+
+/// Returns the feature level of a cluster that this node founds. Restored data may need more than the held level.
+fn founding_level(config: &Config, identity: &Identity) -> u32 {
+    match config.upgrade().hold_level {
+        0 => codec::features(),
+        held => held.max(identity.format).min(codec::features()),
+    }
+}
+
 fn lead(start: &StartContext<'_>, member: &mut NodeMembership, opened: &OpenedNode) -> Result<Engine, StartError> {
     let StartContext { config, registry, runtimes, driver, .. } = start;
     let cluster = &opened.cluster;
@@ -380,7 +405,10 @@ fn lead(start: &StartContext<'_>, member: &mut NodeMembership, opened: &OpenedNo
     if member.node == FOUNDER {
         if cluster.wanted().nodes.len() <= 1 {
             let replicas = config.cluster.replication_factor;
-            let found = join::found(&engine, &member.identity.cluster_id, partitions, member.info.clone(), replicas);
+            // A restored or converted cluster keeps the behaviour that its program knows.
+            let builds = if member.founded_here { PartitionBuilds::One } else { PartitionBuilds::Mixed };
+            let info = NodeInfo { features: founding_level(config, &member.identity), ..member.info.clone() };
+            let found = join::found(&engine, &member.identity.cluster_id, partitions, info, replicas, builds);
             runtime.block_on(found)?;
         }
     } else if cluster.wanted().nodes.is_empty() && member.is_known {
@@ -481,6 +509,7 @@ fn serve(
         addresses,
         certificates,
         shutdown_delay: config.ingress.shutdown_delay,
+        stop_wait: config.handlers.stop_wait,
         tasks,
         runtimes,
         backups,

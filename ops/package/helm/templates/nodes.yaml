@@ -1,3 +1,5 @@
+{{- /* An upgrade with --reuse-values lacks newer values. */}}
+{{- $stopWait := hasKey .Values "stopWaitSeconds" | ternary .Values.stopWaitSeconds 20 | int }}
 {{- $scheme := include "abide.scheme" . -}}
 {{- $sizesFromRequest := include "abide.sizesFromRequest" . -}}
 apiVersion: apps/v1
@@ -27,7 +29,8 @@ spec:
       serviceAccountName: {{ include "abide.name" . }}
       # A Service named abide would add ABIDE_* variables, which look like settings.
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ add .Values.preStopSeconds 25 }}
+      # The rest of a stop takes up to 40 s, including the last cut of a single node.
+      terminationGracePeriodSeconds: {{ add .Values.preStopSeconds $stopWait 40 }}
       imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
@@ -72,6 +75,10 @@ spec:
             - name: ABIDE_PROCESSORS
               valueFrom:
                 resourceFieldRef: { resource: requests.cpu, divisor: "1" }
+            {{- end }}
+            {{- if ne $stopWait 20 }}
+            - name: ABIDE_HANDLERS__STOP_WAIT
+              value: {{ $stopWait }}s
             {{- end }}
             {{- with (.Values.auth).oidcSecret }}
             - name: ABIDE_AUTH__JWT__CLIENT_SECRET

@@ -11,6 +11,7 @@ mod values;
 use std::fmt::Write as _;
 
 use abide::prelude::*;
+use abide::testing::cluster::{ClusterPlan, PartitionBuilds};
 use abide::testing::{Finding, FindingKind, World, WorldBuilder};
 use abide::{Client, Registry, Server, ServerBuilder};
 use futures_util::future::join_all;
@@ -195,21 +196,33 @@ fn single_node(last: Release) -> Vec<String> {
     })
 }
 
+/// Node 0 is deployed last. It campaigns first, so it wins the election after each crash of a new leader.
 fn rolling_deploy() -> Vec<String> {
-    Trio::run(registry(Release::Old), async |trio| {
+    const OLD_BUILD: u64 = 1;
+    const NEW_BUILD: u64 = 2;
+    let mut plan = ClusterPlan::new(registry(Release::Old), 1);
+    plan.build = OLD_BUILD;
+    plan.partition_builds = PartitionBuilds::One;
+    Trio::run_planned(plan, async |trio| {
+        let restart_as_new = async |node| {
+            trio.cluster().set_build(node, NEW_BUILD);
+            trio.deploy(node, registry(Release::New)).await;
+            trio.advance(SECOND * 2).await;
+        };
         let mut scenario = Scenario::new();
         scenario.work(trio.client(0).await, Release::Old).await;
         let report = trio.check(0, registry(Release::New)).await;
-        trio.deploy(1, registry(Release::New)).await;
-        trio.lead(1).await;
-        scenario.work(trio.client(1).await, Release::New).await;
-        trio.lead(0).await;
+        restart_as_new(1).await;
         scenario.work(trio.client(0).await, Release::Old).await;
-        trio.lead(1).await;
-        for node in [0, 2] {
-            trio.deploy(node, registry(Release::New)).await;
-            trio.lead(1).await;
+        restart_as_new(2).await;
+        for (crashed, survivor) in [(1, 2), (2, 1)] {
+            scenario.work(trio.client(crashed).await, Release::New).await;
+            trio.cluster().kill(crashed);
+            trio.advance(SECOND * 2).await;
+            scenario.work(trio.client(survivor).await, Release::New).await;
+            restart_as_new(crashed).await;
         }
+        restart_as_new(0).await;
         scenario.finish(trio.client(1).await, Release::New).await;
         scenario.cells(&report.findings)
     })
@@ -219,10 +232,17 @@ fn rolling_deploy() -> Vec<String> {
 fn every_change_in_every_kind_of_deploy_works_or_fails_the_check() {
     let columns = [single_node(Release::New), rolling_deploy(), single_node(Release::Old)];
     let mut table = HEADER.to_owned();
+    let mut safe_only_for_restart = Vec::new();
     for (row, change) in builds::changes().iter().enumerate() {
         let cells = columns.each_ref().map(|column| column[row].as_str());
         writeln!(table, "| {} | {} |", change.description, cells.join(" | ")).unwrap();
+        let [restart, rolling, _] = cells;
+        // Old code can still receive new arguments, because partitions switch at different times.
+        if restart == "works" && rolling != restart && !change.description.contains("argument") {
+            safe_only_for_restart.push(change.description);
+        }
     }
+    assert!(safe_only_for_restart.is_empty(), "{safe_only_for_restart:?}\n{table}");
     assert!(!table.contains("FAULT"), "{table}");
 
     let page = std::fs::read_to_string(PAGE).unwrap();

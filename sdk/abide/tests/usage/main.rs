@@ -23,6 +23,7 @@ mod eager_steps;
 mod embedded;
 mod ended_flows;
 mod erasure;
+mod handovers;
 mod helpers;
 mod indexes;
 mod inspection;

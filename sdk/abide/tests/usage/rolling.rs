@@ -28,7 +28,15 @@ impl Trio {
 
     /// Like [`Trio::run`], with another seed for the timing of disks, links and elections.
     pub(crate) fn run_seeded<T>(registry: Registry, seed: u64, test: impl AsyncFnOnce(Self) -> T) -> T {
-        SimulatedCluster::run(ClusterPlan::new(registry, seed), async |cluster| {
+        Self::run_planned(ClusterPlan::new(registry, seed), async |trio| {
+            trio.lead(0).await;
+            test(trio).await
+        })
+    }
+
+    /// Runs `test` once all nodes have their replicas. No leader is pinned.
+    pub(crate) fn run_planned<T>(plan: ClusterPlan, test: impl AsyncFnOnce(Self) -> T) -> T {
+        SimulatedCluster::run(plan, async |cluster| {
             let start_and_test = async {
                 for _ in 0..NODES {
                     cluster.add(Duration::ZERO);
@@ -36,7 +44,6 @@ impl Trio {
                 while !cluster.is_whole() {
                     sleep(POLL_INTERVAL).await;
                 }
-                cluster.lead_all(0).await;
                 test(Self(cluster)).await
             };
             timeout(TEST_TIMEOUT, start_and_test).await.expect("the test is stuck")

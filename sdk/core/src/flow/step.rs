@@ -70,11 +70,12 @@ struct Begun {
 /// Counts as a running step until dropped.
 struct StepInFlight {
     replay: Rc<RefCell<Replay>>,
+    completion: u32,
 }
 
 impl Drop for StepInFlight {
     fn drop(&mut self) {
-        self.replay.borrow_mut().step_stopped();
+        self.replay.borrow_mut().step_stopped(self.completion);
     }
 }
 
@@ -242,7 +243,8 @@ where
                         return Poll::Pending;
                     }
                     let since = self.replay.borrow().now();
-                    let running = StepInFlight { replay: Rc::clone(&self.replay) };
+                    self.replay.borrow_mut().step_started(begun.completion, Rc::clone(&self.name));
+                    let running = StepInFlight { replay: Rc::clone(&self.replay), completion: begun.completion };
                     if let Some(refusal) = self.limits.as_ref().and_then(|limits| limits.refusal()) {
                         self.journal(&begun, since, Err(refusal.into()));
                         self.limits = None;

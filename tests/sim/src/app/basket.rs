@@ -29,6 +29,13 @@ pub(crate) enum Build {
     New,
 }
 
+impl Build {
+    /// Returns the number by which the nodes know the build.
+    pub(crate) fn fingerprint(self) -> u64 {
+        self as u64 + 1
+    }
+}
+
 /// The result of a purchase.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Receipt {

@@ -11,7 +11,7 @@ use crate::rng::Rng;
 use crate::{eager, steps};
 
 /// The services whose invocations operators may kill without breaking a tally or a payment.
-pub(crate) const SCRIPTED: [&str; 5] = ["Cart", "Errand", "Deal", "Visit", "Feed"];
+pub(crate) const SCRIPTED: [&str; 6] = ["Cart", "Errand", "Deal", "Visit", "Feed", "Haul"];
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Script {

@@ -31,6 +31,7 @@ const REWRITTEN_TABLES: &[u8] = &[
     table::IndexCounts::TAG,
     table::LetterBounds::TAG,
     table::Takeovers::TAG,
+    table::ActiveBuilds::TAG,
 ];
 
 struct DividedPartition {

@@ -42,6 +42,13 @@ impl Model {
         Some(self.part(id).invocations.get(&id)?.step_results().count())
     }
 
+    /// Returns the number of committed events after which a step of `id` may run again. Each end of an incarnation
+    /// counts, because a later one starts from the beginning.
+    pub(crate) fn interruption_count(&self, id: InvocationId) -> usize {
+        let part = self.part(id);
+        part.interruptions.get(&id).copied().unwrap_or(0) + part.ends.get(&id).map_or(0, Vec::len)
+    }
+
     pub(crate) fn last_outcome(&self, id: InvocationId) -> Option<Outcome> {
         self.part(id).ends.get(&id)?.last().cloned()
     }

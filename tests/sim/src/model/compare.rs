@@ -11,10 +11,10 @@ use abide_model::limits::PACKED_JOURNAL_BYTES_MAX;
 use abide_model::protocol::NotificationId;
 use abide_model::quota::JOURNAL_ENTRY_OVERHEAD_BYTES;
 use abide_model::table::{
-    self, Applied, Awaiting, CompletionRow, Completions, Counts, Direction, Empty, Expiries, Expiry, ExpiryKey,
-    Failures, Group, InvocationRow, Invocations, Journals, LetterBounds, LetterBoundsRow, Letters, LimitQueues, Limits,
-    Listing, Listings, Mailboxes, ObjectRow, Objects, Outbox, Permits, PromiseRow, Promises, Ready, Schedules,
-    Sequences, Status as RowStatus, Table, Timers,
+    self, ActiveBuilds, Applied, Awaiting, CompletionRow, Completions, Counts, Direction, Empty, Expiries, Expiry,
+    ExpiryKey, Failures, Group, InvocationRow, Invocations, Journals, LetterBounds, LetterBoundsRow, Letters,
+    LimitQueues, Limits, Listing, Listings, Mailboxes, ObjectRow, Objects, Outbox, Permits, PromiseRow, Promises,
+    Ready, Schedules, Sequences, Status as RowStatus, Table, Takeovers, Timers,
 };
 use abide_model::view::{RawView, View as _};
 use bytes::Bytes;
@@ -73,10 +73,21 @@ pub(crate) fn compare(view: &dyn RawView, part: &PartitionModel) -> Check {
         .collect();
     same(Invariant::I13Timers, part, "timers", &found, &part.timers.iter().copied().collect())?;
 
-    let ready: Vec<_> = all::<Ready>(view)?.into_iter().map(|(id, _)| id).collect();
-    let running = part.invocations.iter().filter(|(_, inv)| inv.status == ModelStatus::Running).map(|(id, _)| *id);
-    same(Invariant::I1NoLostWork, part, "ready", &ready, &running.collect())?;
+    leadership(view, part)?;
     exchange(view, part)
+}
+
+fn leadership(view: &dyn RawView, part: &PartitionModel) -> Check {
+    let ready: Vec<_> = all::<Ready>(view)?.into_iter().map(|(id, row)| (id, row.lease.map(|lease| *lease))).collect();
+    let running = part.invocations.iter().filter(|(_, inv)| inv.status == ModelStatus::Running);
+    let expected: Vec<_> = running.map(|(id, inv)| (*id, inv.lease.clone())).collect();
+    same(Invariant::I1NoLostWork, part, "ready", &ready, &expected)?;
+    let is_leaving = all::<Takeovers>(view)?.iter().any(|((), row)| row.is_leaving);
+    check(is_leaving == part.is_leaving, Invariant::I48Reruns, || {
+        format!("p{}: `is_leaving` is wrongly {is_leaving}", part.number)
+    })?;
+    let found: Vec<_> = all::<ActiveBuilds>(view)?.into_iter().map(|((), row)| row).collect();
+    same(Invariant::I49OneBuild, part, "active builds", &found, &part.active_build.iter().cloned().collect())
 }
 
 fn exchange(view: &dyn RawView, part: &PartitionModel) -> Check {
@@ -186,6 +197,7 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         moves_collections: inv.has_written_entries,
         is_timer: false,
         is_withdrawable: false,
+        awaits_code: inv.awaits_code,
         owner: None,
         standby: inv.standby.clone(),
         signal_life: 0,

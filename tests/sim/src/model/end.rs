@@ -30,7 +30,7 @@ impl PartitionModel {
         let inv = self.invocations.remove(&id)?;
         let outcome = &with_position(&inv.target, outcome, by);
         self.forget_prepared(id);
-        self.timers.retain(|timer| timer.owner != id);
+        self.drop_timers(id);
         if let Some(object) = inv.target.writable_object().filter(|_| inv.has_written_entries) {
             self.drop_unbound(&object);
         }

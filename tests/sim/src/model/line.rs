@@ -44,7 +44,7 @@ impl PartitionModel {
         self.counts.count("parked transactions");
         self.join_line(id);
         self.lines.iter_mut().filter(|member| member.id == id).for_each(|member| member.is_parked = true);
-        self.timers.retain(|timer| timer.owner != id);
+        self.drop_timers(id);
         self.set(id, ModelStatus::Queued);
         self.invocations.entry(id).and_modify(|inv| inv.seq = None);
         self.leave(id, &self.invocations[&id].clone());

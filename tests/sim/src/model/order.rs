@@ -10,7 +10,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::end::EndCause;
-use super::timer::{KEY_WAIT, RETRY, SCHEDULE, START, Timer, WAKE};
+use super::timer::{KEY_WAIT, LEASE, RETRY, SCHEDULE, START, Timer, WAKE};
 use super::{ModelStatus, PartitionModel};
 
 impl PartitionModel {
@@ -60,6 +60,7 @@ impl PartitionModel {
         {
             return;
         }
+        self.note_interruption(id);
         match control.verb() {
             Verb::Cancel => self.signal(&Signal {
                 target: control.target.clone(),
@@ -168,6 +169,7 @@ impl PartitionModel {
                     self.note(id, Code::SLEEP_DONE, &Notification { id: id_of_note, result });
                 }
                 (KEY_WAIT, Some(_)) => self.end_wait(id),
+                (LEASE, Some(_)) => self.check_lease(id, completion),
                 (SCHEDULE, _) => self.schedule_due(id, at),
                 _ => {}
             }

@@ -112,10 +112,11 @@ impl PartitionModel {
         if self.invocations[&id].attempt == 0 {
             self.count_attempt(id);
         }
+        self.invocations.entry(id).and_modify(|inv| inv.awaits_code = obstacle == Obstacle::MissingCode);
         let next = Some(Next::RetryAfter(pause));
         self.remember(id, &AttemptFailed { failure: Some(failure), next, uncounted: true, ..AttemptFailed::default() });
         self.set(id, ModelStatus::BackingOff(self.log_time + pause));
-        self.timers.retain(|timer| timer.owner != id);
+        self.drop_timers(id);
         self.timers.insert(Timer::retry(self.log_time + pause, id));
     }
 
@@ -124,6 +125,7 @@ impl PartitionModel {
             Some(inv) => {
                 inv.times.1 = self.log_time;
                 inv.attempt += 1;
+                inv.awaits_code = false;
                 self.admit_with_deadline(id);
             }
             None => self.start(id),

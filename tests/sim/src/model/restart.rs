@@ -70,6 +70,8 @@ impl PartitionModel {
             chain: Vec::new(),
             later: Vec::new(),
             standby: None,
+            lease: None,
+            awaits_code: false,
             terms,
             times: (self.log_time, 0),
             failures: 0,

@@ -7,6 +7,7 @@ pub(super) const WAKE: u8 = 2;
 pub(super) const RETRY: u8 = 3;
 pub(super) const SCHEDULE: u8 = 5;
 pub(super) const KEY_WAIT: u8 = 6;
+pub(super) const LEASE: u8 = 7;
 
 /// Timers fire in the order of these fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,7 +16,7 @@ pub(super) struct Timer {
     pub(super) kind: u8,
     /// The invocation, or the schedule's id as one.
     pub(super) owner: InvocationId,
-    /// The id of a sleep; otherwise 0.
+    /// The id of a sleep, or the attempt of a lease; otherwise 0.
     pub(super) completion: u32,
 }
 
@@ -34,6 +35,10 @@ impl Timer {
 
     pub(super) fn key_wait(due: u64, owner: InvocationId) -> Self {
         Self { due, kind: KEY_WAIT, owner, completion: 0 }
+    }
+
+    pub(super) fn lease(due: u64, owner: InvocationId, attempt: u32) -> Self {
+        Self { due, kind: LEASE, owner, completion: attempt }
     }
 
     pub(super) fn schedule(due: u64, schedule: ScheduleId) -> Self {

@@ -4,7 +4,7 @@ use abide_model::command::{AttemptFailed, Form, Invoke, Next, OutboxBody, Outcom
 use abide_model::error::HANDLER_HELD;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::limits::FAILURES_KEPT;
-use abide_model::protocol::{Code, Input, PlainCommand, Value};
+use abide_model::protocol::{Code, Failure, Input, PlainCommand, Value};
 use abide_model::table::FailedAttempt;
 use abide_model::transaction::Obstacle;
 use prost::Message as _;
@@ -213,6 +213,8 @@ impl PartitionModel {
         match failed.next {
             Some(Next::RetryAfter(ms)) => {
                 let due = self.log_time + ms.max(1);
+                let awaits_code = failed.uncounted && failed.retries.is_none();
+                self.invocations.entry(id).and_modify(|inv| inv.awaits_code = awaits_code);
                 self.set(id, ModelStatus::BackingOff(due));
                 self.timers.insert(Timer::retry(due, id));
             }
@@ -227,7 +229,7 @@ impl PartitionModel {
 
     /// Counts a failed attempt, and keeps the last ones.
     pub(super) fn remember(&mut self, id: InvocationId, failed: &AttemptFailed) {
-        let at = self.log_time;
+        self.note_interruption(id);
         let Some(inv) = self.invocations.get_mut(&id) else { return };
         inv.failures += u32::from(!failed.uncounted);
         inv.last_failure = Some(failed.failure.clone().unwrap_or_default());
@@ -238,18 +240,21 @@ impl PartitionModel {
                 return;
             }
         }
-        let journal_len = u32::try_from(inv.journal.len()).unwrap_or(u32::MAX);
-        let attempt = inv.attempt;
-        let failure = failed.failure.clone();
-        let next = failed.next;
-        inv.history.attempts.push(FailedAttempt { attempt, at, failure, journal_len, next });
-        if inv.history.attempts.len() > FAILURES_KEPT {
-            let dropped = inv.history.attempts.remove(0);
-            if inv.history.first_at == 0 {
-                inv.history.first_at = dropped.at;
+        inv.add_to_history(self.log_time, failed.failure.clone(), failed.next);
+    }
+}
+
+impl InvocationModel {
+    pub(super) fn add_to_history(&mut self, at: u64, failure: Option<Failure>, next: Option<Next>) {
+        let journal_len = u32::try_from(self.journal.len()).unwrap_or(u32::MAX);
+        self.history.attempts.push(FailedAttempt { attempt: self.attempt, at, failure, journal_len, next });
+        if self.history.attempts.len() > FAILURES_KEPT {
+            let dropped = self.history.attempts.remove(0);
+            if self.history.first_at == 0 {
+                self.history.first_at = dropped.at;
             }
         }
-        inv.history.total += 1;
+        self.history.total += 1;
     }
 }
 

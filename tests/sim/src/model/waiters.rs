@@ -1,7 +1,8 @@
-//! The portions in which a new leader wakes the flows that wait for permits.
+//! The portions in which a new leader wakes the work that waits for permits or for code.
 
 use abide_model::id::InvocationId;
 
+use super::timer::Timer;
 use super::{InvocationModel, ModelStatus, PartitionModel};
 
 const READ_MAX: usize = 1_024;
@@ -16,8 +17,10 @@ pub(super) struct WaiterPortion {
 
 impl PartitionModel {
     pub(super) fn wake_first_waiters(&mut self) {
-        let has_suspended = self.invocations.values().any(|inv| matches!(inv.status, ModelStatus::Suspended(_)));
-        if let Some(first) = self.invocations.keys().next().filter(|_| has_suspended) {
+        let rests =
+            |inv: &InvocationModel| matches!(inv.status, ModelStatus::Suspended(_) | ModelStatus::BackingOff(_));
+        let has_resting = self.invocations.values().any(rests);
+        if let Some(first) = self.invocations.keys().next().filter(|_| has_resting) {
             let portion = self.read_portion(*first);
             self.wake_portion(portion);
         }
@@ -36,7 +39,12 @@ impl PartitionModel {
 
     pub(super) fn wake_portion(&mut self, portion: WaiterPortion) {
         for id in portion.waiting {
-            if self.invocations.get(&id).is_some_and(waits_for_permit) {
+            let Some(inv) = self.invocations.get(&id).filter(|inv| is_waiter(inv)) else { continue };
+            if let ModelStatus::BackingOff(due) = inv.status {
+                self.counts.count("wakes for code");
+                self.timers.remove(&Timer::retry(due, id));
+                self.retry(id);
+            } else {
                 self.start(id);
             }
         }
@@ -51,7 +59,7 @@ impl PartitionModel {
             if read == READ_MAX || waiting.len() == WOKEN_MAX {
                 return WaiterPortion { waiting, next: Some(*id) };
             }
-            if waits_for_permit(inv) {
+            if is_waiter(inv) {
                 waiting.push(*id);
             }
         }
@@ -59,6 +67,10 @@ impl PartitionModel {
     }
 }
 
-fn waits_for_permit(inv: &InvocationModel) -> bool {
-    matches!(inv.status, ModelStatus::Suspended(_)) && inv.claims.iter().any(|claim| !claim.granted)
+fn is_waiter(inv: &InvocationModel) -> bool {
+    match inv.status {
+        ModelStatus::Suspended(_) => inv.claims.iter().any(|claim| !claim.granted),
+        ModelStatus::BackingOff(_) => inv.awaits_code,
+        _ => false,
+    }
 }

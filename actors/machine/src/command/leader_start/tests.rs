@@ -1,10 +1,16 @@
 //! The property that everything is found again after any history is in `crate::tests::takeover`.
 
-use abide_model::command::{Body, Invoke, Next, Turn};
+use abide_model::active_build::ActiveBuildRow;
+use abide_model::command::{AttemptFailed, Body, Invoke, LeaderStart, Next, Turn};
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;
 
 use crate::testing::*;
+
+fn without_reports(mut effects: Vec<Effect>) -> Vec<Effect> {
+    effects.retain(|effect| !matches!(effect, Effect::CutOff(_)));
+    effects
+}
 
 #[test]
 fn empty_partition_needs_nothing() {
@@ -16,7 +22,7 @@ fn attempts_are_made_again_under_new_numbers() {
     let mut world = World::new();
     let flow = world.start_flow(1, flow_on("k"));
     let turn = world.start_flow(2, plain_turn());
-    assert_eq!(world.apply(lead(2)), [start(flow), start(turn)]);
+    assert_eq!(without_reports(world.apply(lead(2))), [start(flow), start(turn)]);
     assert_eq!((world.row(flow).attempt, world.row(turn).attempt), (2, 2));
     // Appends from the previous attempt are ignored.
     world.ignores(appended(flow, 1, 1, 1, vec![output("x"), end()]));
@@ -43,7 +49,7 @@ fn first_turn_of_every_mailbox_is_offered() {
         world.apply(invoked(invoke(n, target)));
     }
     world.fail(id(5), Next::Pause(true));
-    let effects = world.apply(lead(2));
+    let effects = without_reports(world.apply(lead(2)));
     assert_eq!((enqueued(&effects), others(&effects)), (vec![id(1)], vec![start(id(3))]));
     world.apply(invoked(invoke(6, turn_on("a"))));
     world.apply(order(id(2), abide_model::command::Verb::Kill));
@@ -74,4 +80,28 @@ fn term_only_grows() {
     world.apply(lead(7));
     world.apply(lead(5));
     assert_eq!(world.machine.leader_term(), 7);
+}
+
+#[test]
+fn leader_with_another_build_starts_nothing() {
+    let mut world = World::new();
+    let flow = world.start_flow(1, flow_on("k"));
+    let activate = |build| Body::Activate(ActiveBuildRow { build, ..ActiveBuildRow::default() });
+    let lead_with = |build| Body::LeaderStart(LeaderStart { term: 2, build: Some(build) });
+    world.apply(activate(2));
+    world.ignores(lead_with(1));
+    world.apply(activate(1));
+    assert!(world.apply(lead_with(1)).contains(&start(flow)));
+}
+
+#[test]
+fn only_work_that_waits_for_code_starts_before_its_retry() {
+    for uncounted in [false, true] {
+        let mut world = World::new();
+        world.apply(invoked(invoke(1, turn_on("k"))));
+        let Body::AttemptFailed(failure) = failed(id(1), 1, 0, Next::RetryAfter(60_000)) else { unreachable!() };
+        world.apply(Body::AttemptFailed(AttemptFailed { uncounted, ..failure }));
+        assert_eq!(world.apply(lead(2)).contains(&start(id(1))), uncounted);
+        assert_eq!(world.timers().is_empty(), uncounted);
+    }
 }

@@ -36,7 +36,7 @@ pub(crate) fn info(n: u32) -> NodeInfo {
 }
 
 pub(super) fn founding(partitions: u32) -> FoundCluster {
-    FoundCluster { cluster_id: "c".into(), partitions, node: 1, info: Some(info(1)) }
+    FoundCluster { cluster_id: "c".into(), partitions, node: 1, info: Some(info(1)), runs_one_build: false }
 }
 
 pub(super) fn found(partitions: u32) -> MetaAction {

@@ -12,7 +12,10 @@ use abide_model::command::FoundCluster;
 use abide_model::effect::Answer;
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::limits::{NODE_TEXT_BYTES_MAX, PARTITIONS_MAX};
-use abide_model::table::{Cluster, ClusterRow, Incarnation, NodeRow, NodeState, Nodes, PlacementRow, Placements};
+use abide_model::setting::{ONE_BUILD, PARTITION_BUILDS};
+use abide_model::table::{
+    Cluster, ClusterRow, Incarnation, NodeRow, NodeState, Nodes, PlacementRow, Placements, SettingRow, Settings,
+};
 use abide_model::view::ReadError;
 
 use super::info;
@@ -26,7 +29,7 @@ pub(super) fn carry_out(
     known: Option<ClusterRow>,
     order: FoundCluster,
 ) -> Result<Answer, ReadError> {
-    let FoundCluster { cluster_id, partitions, node, info } = order;
+    let FoundCluster { cluster_id, partitions, node, info, runs_one_build } = order;
     let info = info.unwrap_or_default();
     if let Some(cluster) = known {
         let same_store =
@@ -56,6 +59,10 @@ pub(super) fn carry_out(
     );
     let node = NodeRow { info: Some(info), state: NodeState::Active as i32, joined_at: created_at, replaced: false };
     txn.insert::<Nodes>(&FIRST, &node);
+    if runs_one_build {
+        let row = SettingRow { value: ONE_BUILD.to_owned(), changed_at: created_at };
+        txn.insert::<Settings>(&PARTITION_BUILDS.name.to_owned(), &row);
+    }
     let placement = PlacementRow {
         replicas: vec![ReplicaId::first(FIRST).to_u64()],
         incarnations: vec![Incarnation { node: FIRST.0, last: 0 }],

@@ -11,7 +11,7 @@ use abide_model::command::SetSetting;
 use abide_model::effect::Answer;
 use abide_model::level;
 use abide_model::quota;
-use abide_model::setting::{IMPORTED_IDS, SETTINGS, SNAPSHOT_RETENTION, SNAPSHOT_WINDOW, Setting};
+use abide_model::setting::{IMPORTED_IDS, PARTITION_BUILDS, SETTINGS, SNAPSHOT_RETENTION, SNAPSHOT_WINDOW, Setting};
 use abide_model::table::{SettingRow, Settings};
 use abide_model::view::ReadError;
 
@@ -30,7 +30,8 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, order: SetSetting) -> Result<Answer, 
     let is_too_new = (!txn.has_quotas() && quota::SETTINGS.contains(setting))
         || (!txn.has_level(level::SNAPSHOT_RETENTION) && *setting == SNAPSHOT_RETENTION)
         || (!txn.has_level(level::CONTINUOUS_BACKUP) && *setting == SNAPSHOT_WINDOW)
-        || (!txn.has_level(level::IMPORTS) && *setting == IMPORTED_IDS);
+        || (!txn.has_level(level::IMPORTS) && *setting == IMPORTED_IDS)
+        || (!txn.has_level(level::ACTIVE_BUILDS) && *setting == PARTITION_BUILDS);
     if is_too_new {
         return Ok(refusal::invalid(format!("`{}` can be set once all nodes are upgraded", setting.name)));
     }

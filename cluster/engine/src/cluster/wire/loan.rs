@@ -112,6 +112,9 @@ pub(crate) struct WireAttemptEvent {
     pub(crate) index: u32,
     #[prost(message, optional, tag = "2")]
     pub(crate) entry: Option<JournalRow>,
+    /// Replaces the other fields: the attempt must end. Since [`abide_model::level::HANDOVERS`].
+    #[prost(enumeration = "abide_model::handover::Urgency", optional, tag = "3")]
+    pub(crate) urgency: Option<i32>,
 }
 
 /// Commands of a lent attempt, for the log of its partition.
@@ -271,7 +274,7 @@ mod tests {
         assert_eq!(codec::encode(&wire), [1, 8, 1, 16, 2, 72, 3, 80, 4, 90, 1, b'v', 96, 5][..]);
         let events = AttemptEvents {
             attempt: 1,
-            events: vec![WireAttemptEvent { index: 2, entry: None }],
+            events: vec![WireAttemptEvent { index: 2, ..WireAttemptEvent::default() }],
             ..AttemptEvents::default()
         };
         assert_eq!(codec::encode(&events), [1, 16, 1, 26, 2, 8, 2][..]);

@@ -13,9 +13,10 @@ mod entries;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use abide_host::{HostEvent, Refusal, StartAttempt};
+use abide_host::{AttemptRef, HostEvent, Refusal, StartAttempt};
 use abide_model::command::{AttemptFailed, Body, Command, Form, Next};
 use abide_model::error::NO_CODE;
+use abide_model::handover::Urgency;
 use abide_model::id::{InvocationId, NodeId, ObjectId, PartitionId};
 use abide_model::level;
 use abide_model::protocol::Failure;
@@ -27,6 +28,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::Attempts;
+use super::finishing::RunningFlow;
 use super::shared::{BorrowerKind, shared_object};
 use crate::cluster::Cluster;
 use crate::cluster::wire::{CodeStatus, LentVersion, NodeStatus};
@@ -56,6 +58,8 @@ pub(crate) enum AttemptEvent {
     Entry { index: u32, entry: JournalRow },
     /// The attempt's proposal is durable.
     Durable,
+    /// The attempt must end, because the lender hands over or stops.
+    Finish(Urgency),
 }
 
 /// An attempt for another node and its later events. Dropping the receiver ends the loan.
@@ -120,6 +124,7 @@ impl Lent {
 /// An attempt that runs here for another node.
 struct Borrowed {
     attempt: u32,
+    flow: RunningFlow,
     /// `None` after the channel overflowed.
     commands: Option<mpsc::Sender<Body>>,
     shared: Option<BorrowedObject>,
@@ -167,6 +172,10 @@ impl Loans {
 
     pub(super) fn borrowed(&self) -> usize {
         self.borrowed.len()
+    }
+
+    pub(super) fn borrowed_flows(&mut self) -> impl Iterator<Item = (InvocationId, &mut RunningFlow)> {
+        self.borrowed.iter_mut().map(|(id, borrowed)| (*id, &mut borrowed.flow))
     }
 
     fn has_code(&self, service: &str, version: Option<&str>) -> bool {
@@ -244,6 +253,7 @@ impl Loans {
                 (*attempt, AttemptEvent::Entry { index: *index, entry: entry.clone() })
             }
             HostEvent::Appended { attempt, .. } => (*attempt, AttemptEvent::Durable),
+            HostEvent::Finish { attempt, urgency } => (attempt.number(), AttemptEvent::Finish(*urgency)),
             _ => return false,
         };
         if attempt == lent.attempt && lent.events.as_ref().is_some_and(|sender| sender.try_send(event).is_err()) {
@@ -327,6 +337,7 @@ pub(crate) fn attempt_of(body: &Body) -> Option<(InvocationId, u32)> {
     let (id, attempt) = match body {
         Body::Append(append) => (&append.id, append.attempt),
         Body::AttemptFailed(failed) if failed.accept.is_none() => (&failed.id, failed.attempt),
+        Body::Yield(order) => (&order.attempt.id, order.attempt.attempt),
         _ => return None,
     };
     Some((InvocationId::from_bytes(id)?, attempt))
@@ -389,12 +400,6 @@ impl Attempts {
 
     /// Retries lent attempts and aborts borrowed ones whose channel has closed.
     pub(crate) fn end_broken_loans(&mut self, replicas: &mut Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
-        if !self.may_borrow {
-            // Their leaders choose other borrowers.
-            for borrowed in self.loans.borrowed.values_mut() {
-                borrowed.commands = None;
-            }
-        }
         let (lent, borrowed) = self.loans.take_broken();
         for (invocation, loan) in lent {
             let Lent { term, attempt, incarnation, is_recalled, .. } = loan;
@@ -415,7 +420,7 @@ impl Attempts {
                 registered: None,
                 retries: None,
             });
-            replicas.propose(partition, Command::new(body))?;
+            self.submit_lent(partition, body, replicas)?;
         }
         for invocation in borrowed {
             host.push(invocation.partition_key, HostEvent::Abort { invocation, object: None });
@@ -443,7 +448,8 @@ impl Attempts {
             }
             LoanEvent::AttemptCommands { id, attempt, bodies, responder } => {
                 let partition = replicas.partition_of(id.partition_key);
-                if !replicas.leads(partition) || self.loans.lent.get(&id).is_none_or(|lent| lent.attempt != attempt) {
+                let has_leader = replicas.leads(partition) || self.is_kept(id);
+                if !has_leader || self.loans.lent.get(&id).is_none_or(|lent| lent.attempt != attempt) {
                     let _ = responder.send(Err(Refusal::NotFound));
                     return Ok(());
                 }
@@ -453,12 +459,16 @@ impl Attempts {
                         let _ = responder.send(Err(Refusal::NotFound));
                         return Ok(());
                     }
-                    replicas.propose(partition, Command::new(body))?;
+                    self.submit_lent(partition, body, replicas)?;
                 }
                 let _ = responder.send(Ok(()));
             }
         }
         Ok(())
+    }
+
+    fn submit_lent(&mut self, partition: PartitionId, body: Body, replicas: &mut Replicas) -> Result<(), Fatal> {
+        self.relay(body).map_or(Ok(()), |body| replicas.propose(partition, Command::new(body)))
     }
 
     /// Runs an attempt for another node. A refusal drops the channel, which ends the loan.
@@ -477,8 +487,17 @@ impl Attempts {
         let object = shared_object(&start).cloned();
         let shared =
             object.map(|id| BorrowedObject { id, versions: start.latest.insert(LatestState::default()).sender() });
-        self.loans.borrowed.insert(invocation, Borrowed { attempt: start.attempt, commands: Some(commands), shared });
+        // This attempt replaces one that the node has kept.
+        self.end(invocation);
+        let flow = RunningFlow::new(AttemptRef::of(&start), &start.work.target);
+        let borrowed = Borrowed { attempt: start.attempt, flow, commands: Some(commands), shared };
+        self.loans.borrowed.insert(invocation, borrowed);
         host.push(invocation.partition_key, HostEvent::Start(start));
+    }
+
+    #[inline]
+    pub(crate) fn is_borrowed(&self, invocation: InvocationId, attempt: u32) -> bool {
+        self.loans.borrowed.get(&invocation).is_some_and(|borrowed| borrowed.attempt == attempt)
     }
 
     fn notify_borrowed(
@@ -488,13 +507,18 @@ impl Attempts {
         events: Vec<AttemptEvent>,
         host: &mut HostQueue,
     ) -> Result<(), Refusal> {
-        if self.loans.borrowed.get(&invocation).is_none_or(|borrowed| borrowed.attempt != attempt) {
+        if !self.is_borrowed(invocation, attempt) {
             return Err(Refusal::NotFound);
         }
         for event in events {
             let event = match event {
                 AttemptEvent::Entry { index, entry } => HostEvent::Notify { invocation, attempt, index, entry },
                 AttemptEvent::Durable => HostEvent::Appended { invocation, attempt },
+                AttemptEvent::Finish(urgency) => {
+                    let borrowed = self.loans.borrowed.get_mut(&invocation);
+                    let Some(event) = borrowed.and_then(|borrowed| borrowed.flow.urge(urgency)) else { continue };
+                    event
+                }
             };
             self.notify(invocation, event, host);
         }

@@ -25,7 +25,7 @@ use crate::driver::fatal::Fatal;
 use crate::driver::host::HostQueue;
 
 /// Maximum age of a usable report on a peer's disk. Nodes report five times a second.
-const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
+pub(crate) const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
 /// Time for a successor to win its election before the transfer is repeated.
 const ELECTION_TIME: Duration = Duration::from_secs(1);
 
@@ -90,39 +90,14 @@ impl Replicas {
         true
     }
 
-    /// Changes the members or the leader of a group, if this node leads it.
-    pub(crate) fn change_group(&mut self, change: GroupChange) -> Result<(), Fatal> {
+    /// Changes the members of a group, if this node leads it.
+    pub(crate) fn change_members(&mut self, change: GroupChange) -> Result<(), Fatal> {
         let partition = PartitionId(change.partition);
         if !self.leads(partition) {
             return Ok(());
         }
-        let GroupChange { voters, learners, transfer_to, planned_at, .. } = change;
-        if transfer_to > 0 {
-            self.handle(partition, Input::Transfer { replica: transfer_to })
-        } else {
-            self.handle(partition, Input::ChangeMembers { voters, learners, planned_at })
-        }
-    }
-
-    /// Transfers each leadership that a voter on a running node can take. Returns whether there was any.
-    pub(crate) fn transfer_all(&mut self) -> Result<bool, Fatal> {
-        let statuses = self.cluster.statuses();
-        // A node that stops as well would hand the leadership back.
-        let stays =
-            |replica| statuses.get(&node_of(replica)).is_none_or(|report| report.connected && !report.status.stopping);
-        let mut transferring = false;
-        for local in self.open.values_mut().filter(|local| local.partition.leading().is_some()) {
-            let stats = local.partition.stats();
-            let voters = &stats.members.voters;
-            let candidates =
-                stats.progress.iter().filter(|progress| progress.active && voters.contains(&progress.replica));
-            let candidates = candidates.filter(|progress| stays(progress.replica));
-            if let Some(candidate) = candidates.max_by_key(|progress| progress.matched).copied() {
-                transferring = true;
-                local.handle(Input::Transfer { replica: candidate.replica })?;
-            }
-        }
-        Ok(transferring)
+        let GroupChange { voters, learners, planned_at, .. } = change;
+        self.handle(partition, Input::ChangeMembers { voters, learners, planned_at })
     }
 
     /// Hands leaderships over while the disk is slow or almost full. Runs on every tick and after every long sync.
@@ -151,7 +126,7 @@ impl Replicas {
         Ok(())
     }
 
-    /// Transfers each leadership for which a voter has a better disk.
+    /// Transfers each leadership for which a voter with the active build has a better disk.
     fn hand_over(&mut self, own_delay: Duration, fault: &str) -> Result<(), Fatal> {
         let reports = self.cluster.statuses();
         for (id, local) in &mut self.open {
@@ -168,6 +143,9 @@ impl Replicas {
             };
             let candidates = stats.progress.iter().filter(follows).filter_map(|progress| {
                 let report = reports.get(&node_of(progress.replica)).filter(|report| can_lead(report))?;
+                if !local.partition.active_build().admits(report.status.handlers_build) {
+                    return None;
+                }
                 Some(Successor {
                     replica: progress.replica,
                     matched: progress.matched,

@@ -88,6 +88,7 @@ impl Replicas {
             tail_bytes_max: self.settings.tail_bytes,
             election_ticks: self.settings.election_ticks,
             bounds: self.settings.bounds,
+            build: self.settings.build,
             finished_bytes: self.settings.finished_bytes / self.settings.partitions.max(1) as usize,
             ..PartitionSettings::single(id, self.settings.partitions)
         };

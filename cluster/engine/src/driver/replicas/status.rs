@@ -1,5 +1,7 @@
 //! Describes the local replicas for status reports.
 
+use std::collections::BTreeSet;
+
 use abide_model::id::{Millis, PartitionId};
 
 use super::{LocalReplica, Replicas};
@@ -10,8 +12,13 @@ use crate::cluster::wire::{FollowerStatus, HashPoint, ReplicaStatus, SavedStatus
 const REPORTED_HASHES: usize = 16;
 
 impl Replicas {
-    pub(crate) fn statuses(&self) -> Vec<ReplicaStatus> {
-        self.open.iter().map(|(id, local)| replica_status(*id, local, self.cluster.saved(*id))).collect()
+    /// `keeping` lists the partitions in which this node has kept attempts.
+    pub(crate) fn statuses(&self, keeping: &BTreeSet<PartitionId>) -> Vec<ReplicaStatus> {
+        let status = |(id, local): (&PartitionId, _)| ReplicaStatus {
+            has_kept_attempts: keeping.contains(id),
+            ..replica_status(*id, local, self.cluster.saved(*id))
+        };
+        self.open.iter().map(status).collect()
     }
 
     pub(crate) fn leads_any(&self) -> bool {
@@ -33,6 +40,8 @@ fn replica_status(id: PartitionId, local: &LocalReplica, saved: Option<Saved>) -
         applied: stats.applied,
         durable: local.durable,
         copy_of: local.copy_of,
+        active_build: local.partition.active_build().build,
+        has_kept_attempts: false,
         members: stats.leading.then_some(stats.members),
         progress: stats
             .progress

@@ -20,7 +20,7 @@ pub(super) struct Successor {
 }
 
 /// Entries that a successor may lack. Catching up on more would take longer than waiting for the disk.
-const BEHIND_MAX: u64 = 1_000;
+pub(crate) const BEHIND_MAX: u64 = 1_000;
 
 /// Chooses a successor for a leader whose log ends at `last` and whose disk delay is `own`. Returns `None` if no
 /// candidate is better.

@@ -64,7 +64,7 @@ impl Group {
             let learners = (voting + 1..=voters + learners).map(replica).collect();
             let change =
                 GroupChange { voters: (1..=voting).map(replica).collect(), learners, ..GroupChange::default() };
-            group.drivers[0].replicas.change_group(change).unwrap();
+            group.drivers[0].replicas.change_members(change).unwrap();
             group.tick(10);
         }
         assert!(group.drivers[0].replicas.leads(P0) && !group.partition(0).members().is_joint());

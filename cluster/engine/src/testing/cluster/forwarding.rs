@@ -1,8 +1,9 @@
-//! Faults of forwarded calls and sends: connections that break while a request is in flight, and canaries.
+//! Faults of forwarded calls, sends and relays: connections that break while a request is in flight, and canaries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use abide_model::command::Body;
 use abide_model::id::NodeId;
 use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
@@ -124,6 +125,10 @@ fn invocation(request: &Request) -> Option<Bytes> {
         PeerRequest::Call(forwarded) | PeerRequest::Send(forwarded) | PeerRequest::SendAgain(forwarded) => {
             Some(forwarded.invoke.as_ref()?.id.clone())
         }
+        PeerRequest::Control(proposal) => match proposal.command.as_ref()?.body.as_ref()? {
+            Body::Relay(relay) => Some(relay.attempt.id.clone()),
+            _ => None,
+        },
         _ => None,
     }
 }

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::hooks::{HookedLog, HookedState, MachineHooks};
 use super::network::{Network, NetworkSender};
 use super::process::{ProcessTasks, follow};
-use super::{CLUSTER_ID, ClusterPlan, FaultProbe, Inner, REPLICAS};
+use super::{CLUSTER_ID, ClusterPlan, FaultProbe, Inner, PartitionBuilds, REPLICAS};
 use crate::archive::Archive;
 use crate::clock::{self, NodeClocks};
 use crate::cluster::wire::{Join, NodeAddress, PeerRequest, PeerResponse, Request};
@@ -63,6 +63,8 @@ pub(super) struct ClusterMachine {
     pub(super) ahead_ms: u64,
     /// The code of the next process.
     pub(super) registry: Registry,
+    /// The fingerprint of that code.
+    pub(super) build: u64,
     pub(super) process: Option<NodeProcess>,
 }
 
@@ -76,7 +78,7 @@ pub(super) struct NodeProcess {
 }
 
 impl ClusterMachine {
-    pub(super) fn new(ahead_ms: u64, registry: Registry, hooks: MachineHooks) -> Self {
+    pub(super) fn new(ahead_ms: u64, plan: &ClusterPlan, hooks: MachineHooks) -> Self {
         Self {
             log: MemLog::new(),
             state: MemState::new(),
@@ -86,7 +88,8 @@ impl ClusterMachine {
             paused_until: None,
             seeds: Vec::new(),
             ahead_ms,
-            registry,
+            registry: plan.registry.clone(),
+            build: plan.build,
             process: None,
         }
     }
@@ -124,6 +127,7 @@ pub(super) async fn run(world: Rc<Inner>, place: usize, boot: u64) -> Fatal {
 async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<NodeClocks>) -> Fatal {
     let ClusterPlan { partitions, retention, seed, .. } = &world.plan;
     let registry = &world.machines.borrow()[place].registry.clone();
+    let build = world.machines.borrow()[place].build;
     let info = info(place, world.machines.borrow()[place].replacements);
     let (node, seeds) = world.identify(place, &info).await;
     let (log, state, hooks) = {
@@ -166,6 +170,7 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
     world.network.open(node, boot, service.clone(), tasks.clone());
     let settings = DriverSettings {
         node,
+        build,
         meta: true,
         overlay_bytes: world.plan.overlay_bytes,
         checkpoint_interval: world.plan.checkpoint_interval,
@@ -225,7 +230,7 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
     );
     engine.set_probe(Arc::new(world.probe.clone()));
     service.open(engine.clone());
-    tasks.spawn(announce(engine.clone(), node, info, seeds, *partitions));
+    tasks.spawn(announce(engine.clone(), node, info, seeds, *partitions, world.plan.partition_builds));
     tasks.spawn(controller::run(engine.clone(), peers, Stop::default()));
     tasks.spawn(engine.indexes().clone().declare(Stop::default()));
     if let Some(backups) = &world.plan.backups {
@@ -310,10 +315,17 @@ async fn drive(mut driver: Driver, world: &Inner, place: usize, report: impl Fn(
 }
 
 /// Announces the node and keeps its contacts up to date.
-async fn announce(engine: Engine, node: NodeId, info: NodeInfo, seeds: Vec<NodeAddress>, partitions: u32) {
+async fn announce(
+    engine: Engine,
+    node: NodeId,
+    info: NodeInfo,
+    seeds: Vec<NodeAddress>,
+    partitions: u32,
+    builds: PartitionBuilds,
+) {
     let cluster = engine.cluster().clone();
     if node == FOUNDER && cluster.wanted().nodes.len() <= 1 {
-        while join::found(&engine, CLUSTER_ID, partitions, info.clone(), REPLICAS).await.is_err() {
+        while join::found(&engine, CLUSTER_ID, partitions, info.clone(), REPLICAS, builds).await.is_err() {
             sleep(RETRY_INTERVAL).await;
         }
     }

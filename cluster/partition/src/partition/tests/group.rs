@@ -107,7 +107,7 @@ impl Group {
                     replica.log.commit(&LogBatch { writes: vec![write], sync }).unwrap();
                     replica.partition.handle(Input::Persisted, now).unwrap();
                 }
-                Output::Effect(effect) => replica.effects.push(effect),
+                Output::Effect(effect) | Output::Observed(effect) => replica.effects.push(effect),
                 Output::Send(message) => self.mail.push(*message),
                 Output::SnapshotWanted => {
                     let Exported { point, rows, .. } = replica.partition.export().unwrap().unwrap();

@@ -183,6 +183,18 @@ async fn transfer_to_lagging_replica_waits_until_it_has_caught_up() {
 }
 
 #[tokio::test]
+async fn transfer_to_another_build_is_refused() {
+    let fake = three();
+    fake.report(1, |status| status.replicas[0].active_build = 7);
+    fake.report(2, |status| status.handlers_build = 8);
+    fake.report(3, |status| status.handlers_build = 7);
+    let (status, refused) = fake.send(Method::POST, "/cluster/partitions/p0/leader", r#"{"node": "n2"}"#).await;
+    assert!(status == 409 && refused["message"].as_str().unwrap().contains("another build"), "{refused}");
+    assert!(fake.group_changes.lock().unwrap().is_empty());
+    assert_eq!(fake.send(Method::POST, "/cluster/partitions/p0/leader", r#"{"node": "n3"}"#).await.0, 200);
+}
+
+#[tokio::test]
 async fn balance_transfers_surplus_leaders() {
     let fake = three();
     assert_eq!(fake.post("/cluster/leaders/balance").await, (200, json!({ "transfers": [] })));

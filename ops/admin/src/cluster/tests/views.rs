@@ -24,6 +24,7 @@ async fn overview_lists_nodes_partitions_and_settings() {
             "clock_off_ms": null, "logs_ahead_ms": 0, "build": "0.1.0", "release": null,
             "features": 1, "boot": 9, "joined_at": "2026-11-23T06:47:12.191Z", "leaders": 1, "leads": ["p1"], "replicas": 3,
             "empty": false, "disk_free_bytes": 30, "disk_total_bytes": 100, "lag": 2, "certificate_expires_at": null,
+            "fingerprint": null, "held_level": null,
         })
     );
     let p1 = &all["partitions"][1];

@@ -1,11 +1,11 @@
 //! Finds the invocations that act on objects in one command.
 
-use abide_model::command::{Body, Form, Invoke, MigrationMark, Target, Turn};
+use abide_model::command::{Append, Body, Form, Invoke, MigrationMark, Target, Turn};
 use abide_model::effect::{Effect, Work};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::image::RestoreMark;
 use abide_model::protocol::{Code, caller};
-use abide_model::table::{Invocations, Journals, Prepared};
+use abide_model::table::{Invocations, Journals, Prepared, Ready};
 use abide_model::view::{ReadError, View as _};
 use abide_restore::replay::AppliedCommand;
 use bytes::Bytes;
@@ -60,7 +60,7 @@ pub(super) fn steps(
 ) -> Result<Vec<InvocationStep>, ReadError> {
     let is_selected = |target: &Target| writable(target).is_some_and(|object| selection.contains(&object));
     let mut steps = Vec::new();
-    if let Some(Body::Append(append)) = &applied.command.body
+    if let Some(append) = applied_append(applied)?
         && let Some(id) = InvocationId::from_bytes(&append.id)
         && let Some(target) = applied.before.get::<Invocations>(&id)?.and_then(|row| row.target).filter(is_selected)
     {
@@ -94,6 +94,20 @@ pub(super) fn steps(
         steps.push(step);
     }
     Ok(steps)
+}
+
+/// Returns the append of a command, which a former leader may have relayed.
+fn applied_append<'a>(applied: &'a AppliedCommand<'_>) -> Result<Option<&'a Append>, ReadError> {
+    let mut body = applied.command.body.as_ref();
+    if let Some(Body::Relay(relay)) = body
+        && let Some(id) = InvocationId::from_bytes(&relay.attempt.id)
+    {
+        let lease = applied.before.get::<Ready>(&id)?.and_then(|ready| ready.lease);
+        // A repeated relay has no effect.
+        let is_next = lease.is_some_and(|lease| lease.relayed == relay.sequence);
+        body = relay.command.as_ref().and_then(|command| command.body.as_ref()).filter(|_| is_next);
+    }
+    Ok(if let Some(Body::Append(append)) = body { Some(append) } else { None })
 }
 
 /// Returns the causes of a change of `object`.

@@ -53,6 +53,7 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
         ProblemKind::ClosedLimit => "Limit of 0",
         ProblemKind::Import => "Import",
         ProblemKind::ChangedValue => "Changed value",
+        ProblemKind::CutOff => "Cut off",
         ProblemKind::Erasure => "Erasing",
         ProblemKind::Index => "Index",
         ProblemKind::Prepared => "Prepared",
@@ -120,7 +121,7 @@ fn explanation(problem: &ProblemRow) -> Markup {
         },
         _ if has_advice(problem.kind) => html! {
             (text::sentence(&problem.cause))
-            @if let Some(advice) = problem.action.as_ref().filter(|_| problem.severity < Severity::Note) { small { (text::prose(advice)) } }
+            @if let Some(advice) = problem.action.as_ref().filter(|_| problem.severity < Severity::Note || problem.kind == ProblemKind::CutOff) { small { (text::prose(advice)) } }
         },
         _ => text::sentence(&problem.cause),
     }
@@ -131,6 +132,7 @@ fn has_advice(kind: ProblemKind) -> bool {
     use ProblemKind::{Cluster, Duplicates, Index, Projection, StaleSchedule, StateWithoutCode, WorkWithoutCode};
     matches!(kind, Cluster | Duplicates | Index | Projection | StateWithoutCode | WorkWithoutCode | StaleSchedule)
         || matches!(kind, ProblemKind::Hold | ProblemKind::SlowCall | ProblemKind::Silent | ProblemKind::ChangedValue)
+        || kind == ProblemKind::CutOff
 }
 
 fn destination(problem: &ProblemRow) -> Address {
@@ -141,6 +143,7 @@ fn destination(problem: &ProblemRow) -> Address {
             Address::objects(problem.service.as_deref().unwrap_or_default())
         }
         (ProblemKind::Projection | ProblemKind::ChangedValue, _) => Address::service(&problem.name),
+        (ProblemKind::CutOff, _) => Address::service(problem.service.as_deref().unwrap_or_default()),
         (ProblemKind::StateWithoutCode | ProblemKind::Subscription, _) => Address::new("/ui/services"),
         (ProblemKind::DeadLetters, _) => {
             Address::new("/ui/deadletters").with("service", problem.service.as_deref().unwrap_or_default())

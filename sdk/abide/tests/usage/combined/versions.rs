@@ -48,14 +48,17 @@ fn flow_with_collections_and_no_node_to_run_it_is_reported_until_one_returns() {
         // The pauses between attempts have grown by then, so the report does not meet a running one.
         trio.advance(5 * SECOND).await;
         let engine = trio.engine(1).await;
-        let problems = engine.overview().now().await.problems;
-        assert!(
-            matches!(&problems[..], [problem] if problem.cause.contains("a node that has version `1`")),
-            "{problems:?}"
-        );
+        let problems = async || {
+            let mut problems = engine.overview().now().await.problems;
+            // These deploys kill the nodes.
+            problems.retain(|problem| !problem.cause.contains("was cut off"));
+            problems
+        };
+        let found = problems().await;
+        assert!(matches!(&found[..], [problem] if problem.cause.contains("a node that has version `1`")), "{found:?}");
 
         trio.deploy(2, old()).await;
         assert_eq!(client.invocation(id).attach::<Vec<u32>>().await.unwrap(), [0, 1]);
-        assert_eq!(engine.overview().now().await.problems, []);
+        assert_eq!(problems().await, []);
     });
 }

@@ -117,15 +117,15 @@ impl Replay {
         self.permits.polls.set_polled_running();
     }
 
-    /// Wakes the steps after a failure, so the next poll shows whether the code still awaits a running one. Returns
-    /// whether to poll.
+    /// Wakes the steps after a failure or before a stop, so the next poll shows whether the code still awaits a running
+    /// one. Returns whether to poll.
     ///
     /// The answer holds until a result is revealed or a step stops. A probe at every poll would wake the task forever.
     pub(in crate::attempt) fn probe_running_steps(&mut self) -> bool {
         let now = Some(self.steps.running());
         if self.steps.running() == 0
             || self.failures.probed_at == now
-            || !(self.has_failed_step() || self.has_waiting_retry())
+            || !(self.has_failed_step() || self.has_waiting_retry() || self.steps.is_held_back())
         {
             return false;
         }
@@ -133,6 +133,11 @@ impl Replay {
         self.failures.polled_running = false;
         self.ops.wake_steps();
         true
+    }
+
+    /// Returns whether the latest probe has found running steps, and the code has polled none of them.
+    pub(super) fn has_left_running_steps(&self) -> bool {
+        self.runs_step() && self.failures.probed_at == Some(self.steps.running()) && !self.failures.polled_running
     }
 
     pub(super) fn has_failed_step(&self) -> bool {

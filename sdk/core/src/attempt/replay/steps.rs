@@ -1,5 +1,9 @@
 //! Steps: when their code may run, and how their results enter the journal.
 
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use abide_model::handover::{OpenSteps, Urgency};
 use abide_model::id::Millis;
 use abide_model::protocol::{
     Code, Failure, NotificationId, NotificationResult, PlainCommand, ProposeRunCompletion, RawMessage, RunResult, Value,
@@ -19,7 +23,10 @@ pub(super) struct StepStarts {
     has_eager: bool,
     /// Whether steps may start in this poll.
     starting: bool,
-    running: usize,
+    /// The names of the running steps, by completion id.
+    running: BTreeMap<u32, Rc<str>>,
+    /// Set once the attempt must end.
+    urgency: Option<Urgency>,
 }
 
 impl StepStarts {
@@ -41,7 +48,12 @@ impl StepStarts {
     }
 
     pub(super) fn running(&self) -> usize {
-        self.running
+        self.running.len()
+    }
+
+    /// Returns whether a step waits, and may start only if the code has left the running ones.
+    pub(super) fn is_held_back(&self) -> bool {
+        self.blocked && self.urgency == Some(Urgency::NoNewSteps)
     }
 }
 
@@ -86,7 +98,6 @@ impl Replay {
             // The earlier results precede this step's failure in the log, so its count starts over.
             self.failures.progressed();
         }
-        self.steps.running += usize::from(may);
         may
     }
 
@@ -95,12 +106,35 @@ impl Replay {
         self.outgoing.close_window();
     }
 
-    pub(crate) fn step_stopped(&mut self) {
-        self.steps.running -= 1;
+    pub(crate) fn step_started(&mut self, completion: u32, name: Rc<str>) {
+        self.steps.running.insert(completion, name);
+    }
+
+    pub(crate) fn step_stopped(&mut self, completion: u32) {
+        self.steps.running.remove(&completion);
     }
 
     pub(in crate::attempt) fn runs_step(&self) -> bool {
-        self.steps.running > 0
+        !self.steps.running.is_empty()
+    }
+
+    pub(in crate::attempt) fn open_steps(&self) -> Option<OpenSteps> {
+        OpenSteps::of(self.steps.running.values().map(|name| &**name))
+    }
+
+    pub(in crate::attempt) fn wind_down(&mut self, urgency: Urgency) {
+        self.steps.urgency = Some(urgency);
+    }
+
+    /// Returns whether further steps must wait for the next attempt.
+    fn leaves_steps_to_next_attempt(&self) -> bool {
+        match self.steps.urgency {
+            None => false,
+            Some(Urgency::AtRest) => !self.runs_step(),
+            // A loop over a `buffered` stream returns to its running steps only after the step in its body.
+            Some(Urgency::NoNewSteps) => !self.has_left_running_steps(),
+            Some(Urgency::Now) => true,
+        }
     }
 
     /// Returns whether nothing can still change the path that leads to a step. Its side effects cannot be undone, so it
@@ -130,7 +164,7 @@ impl Replay {
         }
         self.release_due_steps();
         let can_start = self.steps.blocked && (self.is_quiet() || self.steps.has_eager && self.may_start_early());
-        self.steps.starting = can_start && !self.observation.is_rehearsal();
+        self.steps.starting = can_start && !self.observation.is_rehearsal() && !self.leaves_steps_to_next_attempt();
         if self.steps.starting {
             self.steps.blocked = false;
             self.steps.has_eager = false;

@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use abide_model::command::{Access, Append, Target};
 use abide_model::effect::Work;
 use abide_model::id::{PartitionId, PartitionKey};
+use abide_model::table::InvocationRow;
 use abide_sdk::attempt::Weight;
 use abide_sdk::service::{Executable, Fields, Instance, Kind, Options, ServiceDescriptor, StateError};
 
@@ -211,11 +212,16 @@ fn failure_of_a_recalled_attempt_names_its_cause_and_remedy() {
     assert!(texts[1].contains("let go of it"), "{texts:?}");
 }
 
+fn borrowed(unique: u128, attempt: u32, commands: mpsc::Sender<Body>) -> Borrowed {
+    let reference = AttemptRef::of_row(PartitionId(0), 1, id(unique), &InvocationRow::default());
+    Borrowed { attempt, flow: RunningFlow::new(reference, &Target::default()), commands: Some(commands), shared: None }
+}
+
 #[test]
 fn commands_of_a_borrowed_attempt_reach_its_lender() {
     let (mut loans, _) = loans();
     let (sender, mut commands) = mpsc::channel(1);
-    loans.borrowed.insert(id(7), Borrowed { attempt: 2, commands: Some(sender), shared: None });
+    loans.borrowed.insert(id(7), borrowed(7, 2, sender));
     let append = |unique, attempt| {
         let id = Bytes::copy_from_slice(&id(unique).to_bytes());
         Body::Append(Append { id, attempt, ..Append::default() })
@@ -229,7 +235,7 @@ fn commands_of_a_borrowed_attempt_reach_its_lender() {
     loans.send_to_lender(append(7, 2));
     assert_eq!(loans.take_broken().1, [id(7)], "the channel is full");
     let (sender, commands) = mpsc::channel(1);
-    loans.borrowed.insert(id(9), Borrowed { attempt: 1, commands: Some(sender), shared: None });
+    loans.borrowed.insert(id(9), borrowed(9, 1, sender));
     drop(commands);
     assert_eq!((loans.take_broken().1, loans.borrowed()), (vec![id(9)], 0));
 }

@@ -1,0 +1,16 @@
+//! Records the build that runs the partition's code. The leader decides, because only it knows the voters' builds.
+
+use abide_model::active_build::ActiveBuildRow;
+use abide_model::table::ActiveBuilds;
+use abide_model::view::ReadError;
+
+use crate::txn::Txn;
+
+pub(super) fn apply(txn: &mut Txn<'_>, row: &ActiveBuildRow) -> Result<(), ReadError> {
+    if row.build != 0 {
+        txn.put::<ActiveBuilds>(&(), row);
+    } else if txn.get::<ActiveBuilds>(&())?.is_some() {
+        txn.delete::<ActiveBuilds>(&());
+    }
+    Ok(())
+}

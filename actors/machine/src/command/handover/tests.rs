@@ -1,0 +1,159 @@
+use abide_model::command::{Body, Command, Next, Verb};
+use abide_model::effect::{Answer, Effect};
+use abide_model::handover::{AttemptYield, CutReason, Handover, KeptAttempt, LEASE_MS, OpenSteps, Relay};
+use abide_model::id::InvocationId;
+use abide_model::protocol::Code;
+use abide_model::table::Failures;
+
+use crate::testing::*;
+
+/// A flow whose first attempt the leader of term 1 has kept.
+struct KeptFlow {
+    world: World,
+    id: InvocationId,
+    attempt: KeptAttempt,
+}
+
+impl KeptFlow {
+    fn new() -> Self {
+        let mut world = World::new();
+        let id = world.start_flow(1, flow_on("k"));
+        let attempt = KeptAttempt { id: bytes(id), attempt: 1, incarnation: world.row(id).incarnation };
+        world.apply(Body::Handover(Handover { kept: vec![attempt.clone()], is_withdrawn: false }));
+        Self { world, id, attempt }
+    }
+
+    fn under_next_leader() -> Self {
+        let mut flow = Self::new();
+        assert!(!flow.world.apply(lead(2)).contains(&start(flow.id)));
+        flow
+    }
+
+    fn relay(&mut self, sequence: u32, body: Option<Body>) -> Vec<Effect> {
+        let command = body.map(|body| Box::new(Command::new(self.world.with_incarnation(body))));
+        let relay = Relay { attempt: self.attempt.clone(), sequence, command };
+        self.world.apply_request(7, Body::Relay(Box::new(relay)))
+    }
+
+    fn step_result(&self) -> Body {
+        appended(self.id, 1, 1, 1, vec![run(1), ran(1, "paid")])
+    }
+
+    fn give_way(&self, cut_off: Option<OpenSteps>) -> Body {
+        Body::Yield(Box::new(AttemptYield { attempt: self.attempt.clone(), term: 1, cut_off }))
+    }
+}
+
+fn charge() -> Option<OpenSteps> {
+    OpenSteps::of(["charge"].into_iter())
+}
+
+fn reasons(effects: &[Effect]) -> Vec<CutReason> {
+    let reason = |effect: &Effect| match effect {
+        Effect::CutOff(cut_off) => Some(cut_off.reason),
+        _ => None,
+    };
+    effects.iter().filter_map(reason).collect()
+}
+
+#[test]
+fn repeated_relay_under_later_leaders_commits_once() {
+    let mut flow = KeptFlow::under_next_leader();
+    for term in [3, 4] {
+        assert!(flow.relay(0, Some(flow.step_result())).contains(&answered(7, Answer::Appended)));
+        flow.world.apply(lead(term));
+    }
+    assert_eq!(flow.world.codes(flow.id), [Code::INPUT, Code::RUN, Code::RUN_DONE]);
+    assert_eq!(flow.world.row(flow.id).attempt, 1);
+}
+
+#[test]
+fn yield_starts_the_next_attempt_without_a_failure() {
+    let mut flow = KeptFlow::under_next_leader();
+    assert_eq!(flow.relay(0, Some(flow.give_way(None))), [start(flow.id), answered(7, Answer::NotFound)]);
+    assert!(!flow.world.row(flow.id).has_failures);
+    assert_eq!(flow.relay(1, Some(flow.step_result())), [answered(7, Answer::NotFound)]);
+    assert_eq!(flow.world.codes(flow.id), [Code::INPUT]);
+}
+
+#[test]
+fn relayed_failure_backs_off() {
+    let mut flow = KeptFlow::under_next_leader();
+    flow.relay(0, Some(failed(flow.id, 1, 1, Next::RetryAfter(10))));
+    assert_eq!(flow.world.status(flow.id), "backing-off");
+}
+
+#[test]
+fn lease_expires_only_without_renewals() {
+    let mut flow = KeptFlow::under_next_leader();
+    flow.world.at(LEASE_MS);
+    flow.relay(0, None);
+    assert_eq!(reasons(&flow.world.at(2 * LEASE_MS - 1).apply(fire())), []);
+
+    let effects = flow.world.at(2 * LEASE_MS).apply(fire());
+    assert_eq!(reasons(&effects), [CutReason::HandoverLost]);
+    assert!(effects.contains(&start(flow.id)));
+    assert_eq!(flow.relay(0, Some(flow.step_result())), [answered(7, Answer::NotFound)]);
+}
+
+#[test]
+fn time_without_a_leader_does_not_count_against_the_lease() {
+    let mut flow = KeptFlow::new();
+    flow.world.at(10 * LEASE_MS).apply(lead(2));
+    assert!(!flow.world.apply(fire()).contains(&start(flow.id)));
+}
+
+#[test]
+fn relay_without_a_committed_handover_is_refused() {
+    let mut world = World::new();
+    let id = world.start_flow(1, flow_on("k"));
+    let attempt = KeptAttempt { id: bytes(id), attempt: 1, incarnation: world.row(id).incarnation };
+    let mut flow = KeptFlow { world, id, attempt };
+    assert_eq!(flow.relay(0, Some(flow.step_result())), [answered(7, Answer::NotFound)]);
+}
+
+#[test]
+fn operator_ends_the_lease_with_the_attempt() {
+    for verb in [Verb::Pause, Verb::Kill] {
+        let mut flow = KeptFlow::under_next_leader();
+        flow.world.apply(order(flow.id, verb));
+        assert_eq!(flow.relay(0, Some(flow.step_result())), [answered(7, Answer::NotFound)], "{verb:?}");
+        assert_eq!(reasons(&flow.world.at(2 * LEASE_MS).apply(fire())), [], "{verb:?}");
+    }
+}
+
+#[test]
+fn cut_step_enters_the_history_with_its_name() {
+    let mut flow = KeptFlow::under_next_leader();
+    assert_eq!(reasons(&flow.relay(0, Some(flow.give_way(charge())))), [CutReason::Stopped]);
+    let history = flow.world.rows.row::<Failures>(&flow.id).unwrap();
+    let message = &history.attempts[0].failure.as_ref().unwrap().message;
+    assert_eq!(message, "step `charge` was cut off, because a stopping node ended its wait");
+}
+
+#[test]
+fn step_cut_under_a_leaving_leader_is_reported_by_the_next() {
+    let mut flow = KeptFlow::new();
+    assert_eq!(reasons(&flow.world.apply(flow.give_way(charge()))), []);
+    let effects = flow.world.apply(lead(2));
+    assert_eq!(reasons(&effects), [CutReason::Stopped]);
+    assert!(effects.contains(&start(flow.id)));
+}
+
+#[test]
+fn unkept_attempt_counts_as_cut_only_after_an_unannounced_end() {
+    let announce = |is_withdrawn| Body::Handover(Handover { kept: Vec::new(), is_withdrawn });
+    for (records, expected) in [
+        (vec![], vec![CutReason::LeaderLost]),
+        (vec![announce(false)], vec![]),
+        (vec![announce(false), fire()], vec![]),
+        (vec![announce(false), announce(true)], vec![CutReason::LeaderLost]),
+    ] {
+        let mut world = World::new();
+        world.start_flow(1, flow_on("k"));
+        for record in records {
+            world.apply(record);
+        }
+        assert_eq!(reasons(&world.apply(lead(2))), expected);
+    }
+}

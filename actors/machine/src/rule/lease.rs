@@ -1,0 +1,113 @@
+//! The leases of kept attempts, and the restart of attempts whose node is gone.
+//!
+//! A lease is part of the ready row, so it ends with its attempt. Its timer stays, and has no effect then.
+
+use abide_model::command::{Form, Next};
+use abide_model::effect::Effect;
+use abide_model::handover::{CutOff, CutReason, LEASE_MS, LeaseRow, OpenSteps};
+use abide_model::id::{InvocationId, Millis};
+use abide_model::level;
+use abide_model::protocol::Failure;
+use abide_model::table::{InvocationRow, Ready, ReadyRow, TimerKey, TimerKind, Timers};
+use abide_model::view::ReadError;
+
+use super::{permit, start};
+use crate::txn::Txn;
+
+pub(crate) fn expiry(txn: &Txn<'_>) -> Millis {
+    txn.now().plus(LEASE_MS)
+}
+
+/// Gives a running attempt a lease, unless it has one.
+pub(crate) fn grant(
+    txn: &mut Txn<'_>,
+    id: InvocationId,
+    attempt: u32,
+    cut_off: Option<OpenSteps>,
+) -> Result<(), ReadError> {
+    let Some(mut ready) = txn.get::<Ready>(&id)? else { return Ok(()) };
+    let due = expiry(txn);
+    if ready.lease.is_none() {
+        set_timer(txn, id, attempt, due)?;
+    }
+    let lease = ready.lease.get_or_insert_with(|| Box::new(LeaseRow { expires_at: due.0, relayed: 0, cut_off: None }));
+    if cut_off.is_some() {
+        lease.cut_off = cut_off;
+    }
+    txn.put::<Ready>(&id, &ready);
+    Ok(())
+}
+
+fn set_timer(txn: &mut Txn<'_>, invocation: InvocationId, attempt: u32, due: Millis) -> Result<(), ReadError> {
+    let timer = TimerKey { due, kind: TimerKind::Lease, invocation, completion: attempt };
+    // An earlier use of the id may have left the same timer.
+    if txn.get::<Timers>(&timer)?.is_none() {
+        start::set_timer(txn, timer);
+    }
+    Ok(())
+}
+
+/// Restarts the attempt if its lease has expired, and otherwise sets the timer again.
+pub(crate) fn on_timer(txn: &mut Txn<'_>, timer: TimerKey, row: &mut InvocationRow) -> Result<(), ReadError> {
+    let id = timer.invocation;
+    let lease = txn.get::<Ready>(&id)?.and_then(|ready| ready.lease);
+    let Some(lease) = lease.filter(|_| row.attempt == timer.completion) else { return Ok(()) };
+    match lease.cut_off {
+        Some(steps) => cut_off(txn, id, row, CutReason::Stopped, Some(steps)),
+        None if lease.expires_at <= txn.now().0 => cut_off(txn, id, row, CutReason::HandoverLost, None),
+        None => set_timer(txn, id, row.attempt, Millis(lease.expires_at)),
+    }
+}
+
+/// Takes over an attempt of an earlier leader. `is_planned` is [`abide_model::table::TakeoverRow::is_planned`].
+pub(crate) fn take_over(
+    txn: &mut Txn<'_>,
+    id: InvocationId,
+    row: &mut InvocationRow,
+    ready: ReadyRow,
+    is_planned: bool,
+) -> Result<(), ReadError> {
+    let Some(mut lease) = ready.lease else {
+        // Below this level, even a single node that has finished its steps cannot announce its stop.
+        if !is_planned && txn.has_level(level::HANDOVERS) {
+            report(txn, id, row, CutReason::LeaderLost, None);
+        }
+        restart(txn, id, row);
+        return Ok(());
+    };
+    if let Some(steps) = lease.cut_off {
+        return cut_off(txn, id, row, CutReason::Stopped, Some(steps));
+    }
+    // Its node could not renew the lease while the partition had no leader.
+    lease.expires_at = expiry(txn).0;
+    txn.put::<Ready>(&id, &ReadyRow { term: txn.leader_term(), lease: Some(lease) });
+    Ok(())
+}
+
+/// Starts the next attempt, and records in the history of failures that it repeats steps.
+pub(crate) fn cut_off(
+    txn: &mut Txn<'_>,
+    id: InvocationId,
+    row: &mut InvocationRow,
+    reason: CutReason,
+    steps: Option<OpenSteps>,
+) -> Result<(), ReadError> {
+    let failure = Failure::new(503, reason.sentence(steps.as_ref()));
+    start::remember_failure(txn, id, row, Some(failure), Some(Next::RetryAfter(0)))?;
+    report(txn, id, row, reason, steps);
+    restart(txn, id, row);
+    Ok(())
+}
+
+fn report(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow, reason: CutReason, steps: Option<OpenSteps>) {
+    let Some(target) = row.target.as_ref().filter(|target| target.form() == Form::Flow) else { return };
+    let service = target.service.clone();
+    let handler = target.handler.clone();
+    txn.emit(Effect::CutOff(Box::new(CutOff { invocation: id, service, handler, reason, steps })));
+}
+
+/// Replaces a running attempt. Its steps keep their places in the queues of limits.
+pub(crate) fn restart(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) {
+    permit::release_holding_steps(txn, id, row);
+    start::start(txn, id, row);
+}

@@ -1,0 +1,63 @@
+//! The facts about this node's start and stop that other nodes need.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Cluster;
+use super::wire::NodeStatus;
+
+/// Time after a restart in which the next node of a rolling deploy is likely to stop.
+const ROLLOUT_TIME: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub(super) struct Lifecycle {
+    restarted_at: OnceLock<Instant>,
+    awaits_steps: AtomicBool,
+    /// 0 if the node holds no level.
+    held_level: AtomicU32,
+}
+
+impl NodeStatus {
+    /// Returns the highest feature level to which the node lets its cluster rise.
+    #[must_use]
+    pub fn offered_level(&self) -> u32 {
+        if self.held_level == 0 { self.features } else { self.held_level.min(self.features) }
+    }
+}
+
+impl Cluster {
+    /// Records that an earlier process has used this node's data folder.
+    pub fn note_restart(&self) {
+        self.0.lifecycle.restarted_at.get_or_init(Instant::now);
+    }
+
+    pub(crate) fn has_just_restarted(&self) -> bool {
+        self.0.lifecycle.restarted_at.get().is_some_and(|at| at.elapsed() < ROLLOUT_TIME)
+    }
+
+    /// Keeps the cluster's feature level from rising above `level`. 0 holds none.
+    pub fn hold_level(&self, level: u32) {
+        self.0.lifecycle.held_level.store(level, Ordering::Relaxed);
+    }
+
+    pub(crate) fn held_level(&self) -> u32 {
+        self.0.lifecycle.held_level.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_awaits_steps(&self, awaits_steps: bool) {
+        self.0.lifecycle.awaits_steps.store(awaits_steps, Ordering::Relaxed);
+    }
+
+    pub(crate) fn awaits_steps(&self) -> bool {
+        self.0.lifecycle.awaits_steps.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_peer_awaiting_steps(&self) -> bool {
+        let now = Instant::now();
+        let statuses = self.all_statuses();
+        statuses.iter().any(|(node, report)| *node != self.node() && report.is_alive(now) && report.status.awaits_steps)
+    }
+}

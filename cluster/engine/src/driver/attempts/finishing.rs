@@ -1,0 +1,272 @@
+//! The attempts that must end, because their leader moves or their node stops (decision 0043).
+//!
+//! Such an attempt runs until its steps have ended. A *kept* one also outlasts the leadership. Its commands then go to a
+//! task that relays them to the current leader, and it receives its events from the local replica.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+
+use abide_host::{AttemptRef, HostEvent};
+use abide_model::command::{Body, Form, Target};
+use abide_model::effect::Effect;
+use abide_model::handover::{KeptAttempt, Urgency};
+use abide_model::id::{InvocationId, PartitionId};
+use abide_model::level;
+use abide_model::table::{Invocations, Status};
+use abide_model::view::View as _;
+use abide_partition::Input;
+use tokio::sync::mpsc;
+
+use super::{Attempts, attempt_of};
+use crate::driver::fatal::{Fatal, check_read};
+use crate::driver::host::HostQueue;
+use crate::driver::replicas::Replicas;
+
+/// Maximum commands of one attempt that wait for their relay. Exceeding it cuts off the attempt.
+const QUEUED_MAX: usize = 4_096;
+
+/// The commands of a kept attempt. Dropping the receiver ends the attempt.
+pub(crate) struct KeptCommands {
+    pub(crate) partition: PartitionId,
+    pub(crate) attempt: KeptAttempt,
+    pub(crate) commands: mpsc::Receiver<Body>,
+}
+
+/// Starts the task that relays the commands. The engine sets it, because the drivers open earlier.
+pub(crate) type Relayer = Arc<OnceLock<Box<dyn Fn(KeptCommands) + Send + Sync>>>;
+
+/// An attempt of a flow, and the order to end that it has received.
+pub(super) struct RunningFlow {
+    reference: AttemptRef,
+    /// `Service/handler`.
+    pub(super) handler: String,
+    urgency: Option<Urgency>,
+}
+
+impl RunningFlow {
+    pub(super) fn new(reference: AttemptRef, target: &Target) -> Self {
+        Self { reference, handler: format!("{}/{}", target.service, target.handler), urgency: None }
+    }
+
+    /// Returns the event for the attempt, unless it has received one that is as urgent.
+    pub(super) fn urge(&mut self, urgency: Urgency) -> Option<HostEvent> {
+        if self.urgency >= Some(urgency) {
+            return None;
+        }
+        self.urgency = Some(urgency);
+        Some(HostEvent::Finish { attempt: Box::new(self.reference.clone()), urgency })
+    }
+}
+
+struct FinishingAttempt {
+    partition: PartitionId,
+    flow: RunningFlow,
+    path: CommandPath,
+}
+
+enum CommandPath {
+    /// The attempt ends with the leadership.
+    Direct,
+    Relayed(mpsc::Sender<Body>),
+    /// A command was lost. The later ones are dropped too, because they would leave a gap in the journal.
+    Broken,
+    /// As `Broken`, after the order to abort.
+    Aborted,
+}
+
+pub(super) struct Finishing {
+    relayer: Relayer,
+    attempts: BTreeMap<InvocationId, FinishingAttempt>,
+    /// The partitions in which no attempt starts, with the attempts that became due meanwhile.
+    closed: BTreeMap<PartitionId, Vec<InvocationId>>,
+    /// The partitions whose replicas have received [`Input::Observe`].
+    observed: BTreeSet<PartitionId>,
+}
+
+impl Finishing {
+    pub(super) fn new(relayer: Relayer) -> Self {
+        Self { relayer, attempts: BTreeMap::new(), closed: BTreeMap::new(), observed: BTreeSet::new() }
+    }
+
+    /// Returns whether the attempt must wait, because its partition is closed.
+    #[inline]
+    pub(super) fn postpone(&mut self, partition: PartitionId, invocation: InvocationId) -> bool {
+        self.closed.get_mut(&partition).map(|due| due.push(invocation)).is_some()
+    }
+
+    #[inline]
+    pub(super) fn end(&mut self, invocation: InvocationId) {
+        self.attempts.remove(&invocation);
+    }
+
+    /// Drops the attempts that end with the leadership. Returns the kept ones in ascending order.
+    pub(super) fn abandon(&mut self, partition: PartitionId) -> Vec<InvocationId> {
+        self.closed.remove(&partition);
+        self.attempts.retain(|_, attempt| attempt.partition != partition || attempt.is_kept());
+        self.attempts.iter().filter(|(_, attempt)| attempt.partition == partition).map(|(id, _)| *id).collect()
+    }
+}
+
+impl FinishingAttempt {
+    fn is_kept(&self) -> bool {
+        matches!(self.path, CommandPath::Relayed(_))
+    }
+}
+
+impl Attempts {
+    /// Returns whether attempts can outlast a leadership.
+    pub(crate) fn can_keep(&self, replicas: &Replicas) -> bool {
+        replicas.features() >= u32::from(level::HANDOVERS) && self.finishing.relayer.get().is_some()
+    }
+
+    /// Starts no further attempts in a partition that this node leads, and lists its running flows for
+    /// [`Attempts::urge`].
+    pub(crate) fn close(&mut self, partition: PartitionId, replicas: &Replicas) -> Result<(), Fatal> {
+        let Some(term) = replicas.leadership(partition) else { return Ok(()) };
+        if self.finishing.closed.contains_key(&partition) {
+            return Ok(());
+        }
+        self.finishing.closed.insert(partition, Vec::new());
+        // An older build would misread the order for an attempt that it has borrowed.
+        let covers_lent = self.can_keep(replicas);
+        for id in self.started(|id| replicas.partition_of(id.partition_key) == partition) {
+            if (covers_lent || !self.loans.is_lent(id))
+                && let Some(row) = check_read(partition, replicas.view(partition).get::<Invocations>(&id))?
+                && let Some(target) = row.target.as_ref().filter(|target| target.form() == Form::Flow)
+                && matches!(row.status, Some(Status::Running(_)))
+                // The flow of a named timer has its slot before it starts. Its confirmation makes it due again.
+                && !row.is_withdrawable
+            {
+                let flow = RunningFlow::new(AttemptRef::of_row(partition, term, id, &row), target);
+                let attempt = FinishingAttempt { partition, flow, path: CommandPath::Direct };
+                self.finishing.attempts.entry(id).or_insert(attempt);
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts attempts again, because the leader stays.
+    pub(crate) fn reopen(&mut self, partition: PartitionId) {
+        self.due.extend(self.finishing.closed.remove(&partition).unwrap_or_default());
+    }
+
+    /// Makes the attempts that [`Attempts::close`] has listed outlast the leadership. The caller must propose the result
+    /// before any other command.
+    pub(crate) fn keep(&mut self, partition: PartitionId, replicas: &mut Replicas) -> Result<Vec<KeptAttempt>, Fatal> {
+        let Some(relayer) = self.finishing.relayer.get() else { return Ok(Vec::new()) };
+        let mut kept = Vec::new();
+        for attempt in self.finishing.attempts.values_mut() {
+            if attempt.partition == partition && matches!(attempt.path, CommandPath::Direct) {
+                let (sender, commands) = mpsc::channel(QUEUED_MAX);
+                attempt.path = CommandPath::Relayed(sender);
+                kept.push(attempt.flow.reference.as_kept());
+                relayer(KeptCommands { partition, attempt: attempt.flow.reference.as_kept(), commands });
+            }
+        }
+        if !kept.is_empty() {
+            self.finishing.observed.insert(partition);
+            replicas.handle(partition, Input::Observe(true))?;
+        }
+        Ok(kept)
+    }
+
+    /// Orders the listed attempts to end. If the node stops, that includes the borrowed ones.
+    pub(crate) fn urge(&mut self, urgency: Urgency, host: &mut HostQueue) {
+        let listed = self.finishing.attempts.iter_mut().map(|(id, attempt)| (*id, &mut attempt.flow));
+        let borrowed = self.loans.borrowed_flows().filter(|_| urgency > Urgency::AtRest);
+        let events: Vec<_> = listed.chain(borrowed).filter_map(|(id, flow)| Some((id, flow.urge(urgency)?))).collect();
+        for (id, event) in events {
+            self.notify(id, event, host);
+        }
+    }
+
+    /// Takes the command of a kept attempt. Returns any other.
+    #[inline]
+    pub(crate) fn relay(&mut self, body: Body) -> Option<Body> {
+        if self.finishing.attempts.is_empty() {
+            return Some(body);
+        }
+        let Some((id, number)) = attempt_of(&body) else { return Some(body) };
+        let is_author = |attempt: &&mut FinishingAttempt| attempt.flow.reference.number() == number;
+        let Some(attempt) = self.finishing.attempts.get_mut(&id).filter(is_author) else { return Some(body) };
+        match &attempt.path {
+            CommandPath::Direct => return Some(body),
+            CommandPath::Relayed(sender) if sender.try_send(body).is_err() => attempt.path = CommandPath::Broken,
+            _ => {}
+        }
+        None
+    }
+
+    pub(super) fn is_kept(&self, invocation: InvocationId) -> bool {
+        self.finishing.attempts.get(&invocation).is_some_and(FinishingAttempt::is_kept)
+    }
+
+    /// Passes an event from another leader's entry to its attempt, if this node has kept that.
+    pub(crate) fn observe(&mut self, effect: Effect, replicas: &Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
+        let (invocation, event) = match effect {
+            Effect::Notify { invocation, attempt, index, entry } => {
+                (invocation, HostEvent::Notify { invocation, attempt, index, entry })
+            }
+            Effect::Appended { invocation, attempt } => (invocation, HostEvent::Appended { invocation, attempt }),
+            Effect::Abort { invocation, .. } if self.is_kept(invocation) => {
+                self.end(invocation);
+                host.push(invocation.partition_key, HostEvent::Abort { invocation, object: None });
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        if self.is_kept(invocation) {
+            self.refresh(invocation, replicas)?;
+            self.notify(invocation, event, host);
+        }
+        Ok(())
+    }
+
+    /// Ends the kept attempts of a replica that no longer applies every entry, because they would miss events.
+    pub(crate) fn break_kept(&mut self, partition: PartitionId) {
+        let of_partition = self.finishing.attempts.values_mut().filter(|attempt| attempt.partition == partition);
+        for attempt in of_partition.filter(|attempt| attempt.is_kept()) {
+            attempt.path = CommandPath::Broken;
+        }
+    }
+
+    /// Aborts the kept attempts whose relay has ended.
+    pub(crate) fn end_broken_relays(&mut self, replicas: &mut Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
+        let mut ended = Vec::new();
+        for (id, attempt) in &mut self.finishing.attempts {
+            match &attempt.path {
+                CommandPath::Direct => continue,
+                CommandPath::Relayed(sender) if !sender.is_closed() => continue,
+                CommandPath::Relayed(_) | CommandPath::Broken => {
+                    host.push(id.partition_key, HostEvent::Abort { invocation: *id, object: None });
+                    attempt.path = CommandPath::Aborted;
+                }
+                CommandPath::Aborted => {}
+            }
+            // Within the same term, the log would accept its further commands until its lease expires.
+            if replicas.leadership(attempt.partition) != Some(attempt.flow.reference.term()) {
+                ended.push(*id);
+            }
+        }
+        for id in ended {
+            self.end(id);
+        }
+        let in_use = self.keeping();
+        for partition in self.finishing.observed.extract_if(.., |partition| !in_use.contains(partition)) {
+            replicas.handle(partition, Input::Observe(false))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the partitions in which this node has kept attempts.
+    pub(crate) fn keeping(&self) -> BTreeSet<PartitionId> {
+        self.finishing.attempts.values().filter(|attempt| attempt.is_kept()).map(|attempt| attempt.partition).collect()
+    }
+
+    /// Returns the handler of each attempt that has the order to end, and has not ended.
+    pub(crate) fn unfinished(&mut self) -> Vec<String> {
+        let is_live = |attempt: &&FinishingAttempt| !matches!(attempt.path, CommandPath::Aborted);
+        let listed = self.finishing.attempts.values().filter(is_live).map(|attempt| attempt.flow.handler.clone());
+        listed.chain(self.loans.borrowed_flows().map(|(_, flow)| flow.handler.clone())).collect()
+    }
+}

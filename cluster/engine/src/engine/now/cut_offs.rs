@@ -1,0 +1,39 @@
+//! Reports the steps that were cut off within the last hour.
+
+use std::collections::BTreeMap;
+
+use abide_api::{ProblemKind, ProblemRow, Severity, Time};
+use abide_host::containment::CutOffReport;
+use abide_model::handover::CutReason;
+use abide_model::id::{InvocationId, Millis};
+
+/// Merges the nodes' reports into one row for each handler and reason.
+pub(super) fn rows<'a>(reports: impl Iterator<Item = &'a CutOffReport>) -> Vec<ProblemRow> {
+    let mut groups = BTreeMap::<_, Vec<&CutOffReport>>::new();
+    for report in reports {
+        groups.entry((&report.service, &report.handler, &report.reason)).or_default().push(report);
+    }
+    groups.values().filter_map(|reports| row(reports)).collect()
+}
+
+fn row(reports: &[&CutOffReport]) -> Option<ProblemRow> {
+    let latest = reports.iter().max_by_key(|report| report.last_at)?;
+    let reason = CutReason::ALL.into_iter().find(|reason| reason.word() == latest.reason)?;
+    let invocation = InvocationId::from_bytes(&latest.invocation)?;
+    let check = format!("check that the steps can run twice; the latest is in {invocation}");
+    Some(ProblemRow {
+        kind: ProblemKind::CutOff,
+        severity: Severity::Note,
+        name: format!("{}/{}", latest.service, latest.handler),
+        cause: reason.sentence(None),
+        count: reports.iter().map(|report| report.steps).sum(),
+        since: reports.iter().map(|report| Time(Millis(report.first_at))).min(),
+        action: Some(match reason {
+            CutReason::Stopped => format!("raise `handlers.stop_wait`, or {check}"),
+            _ => check,
+        }),
+        service: Some(latest.service.clone()),
+        handler: Some(latest.handler.clone()),
+        ..ProblemRow::default()
+    })
+}
