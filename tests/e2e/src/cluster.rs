@@ -387,6 +387,11 @@ impl Cluster {
     }
 
     /// Takes effect at the node's next start.
+    pub fn remove_env(&mut self, place: usize, name: &str) {
+        self.nodes[place].program.remove_env(name);
+    }
+
+    /// Takes effect at the node's next start.
     pub fn set_exe(&mut self, place: usize, exe: &str) {
         self.nodes[place].program.set_exe(exe);
     }

@@ -51,10 +51,15 @@ impl LedgerGate {
 
     /// Blocks the thread while the gate of this process is closed.
     pub fn pass() {
-        let file = PathBuf::from(std::env::var_os(LEDGER).unwrap()).with_extension(Self::EXTENSION);
-        while file.exists() {
+        while Self::is_closed() {
             std::thread::sleep(Duration::from_millis(5));
         }
+    }
+
+    /// Returns whether the gate of this process is closed.
+    #[must_use]
+    pub fn is_closed() -> bool {
+        PathBuf::from(std::env::var_os(LEDGER).unwrap()).with_extension(Self::EXTENSION).exists()
     }
 }
 

@@ -82,8 +82,12 @@ impl Program {
 
     /// Takes effect at the next start, like all setters.
     pub fn set_env(&mut self, name: &str, value: impl Into<String>) {
-        self.environment.retain(|(known, _)| known != name);
+        self.remove_env(name);
         self.environment.push((name.to_owned(), value.into()));
+    }
+
+    pub fn remove_env(&mut self, name: &str) {
+        self.environment.retain(|(known, _)| known != name);
     }
 
     pub fn set_exe(&mut self, exe: &str) {

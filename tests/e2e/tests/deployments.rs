@@ -63,6 +63,15 @@ fn typescript(port: u16, inactivity_ms: u64) -> Option<Service> {
     Some(start(command, port))
 }
 
+/// Starts `Courier`, whose steps write to `ledger`.
+pub(crate) fn courier(ledger: &Path) -> Option<Service> {
+    let (folder, program) = installed("typescript", "node_modules/.bin/node")?;
+    let mut command = Command::new(program);
+    command.arg("courier.cjs").env("NODE_PATH", folder.join("node_modules")).env(e2e::ledger::LEDGER, ledger);
+    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("services"));
+    Some(start_on_loopback(command, free_port()))
+}
+
 pub(crate) fn rust(port: u16) -> Option<Service> {
     let (_, program) = installed("rust", "target/debug/cashback")?;
     Some(start_on_loopback(Command::new(program), port))

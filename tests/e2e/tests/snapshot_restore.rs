@@ -3,6 +3,7 @@
 mod batches;
 mod continuous;
 mod encryption;
+mod held_upgrade;
 mod recovery;
 mod repair;
 mod single_node;

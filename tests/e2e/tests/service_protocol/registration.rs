@@ -1,6 +1,7 @@
 //! The answers of the admin API that Restate's tools depend on.
 
 use abide_api::NATIVE_DEPLOYMENT;
+use e2e::Cli;
 
 use super::*;
 
@@ -28,6 +29,46 @@ async fn dry_run_answers_with_the_status_and_revision_of_a_registration() {
     }
     let remove = format!("/deployments/{NATIVE_DEPLOYMENT}?force=true");
     assert_eq!(process.admin.request("DELETE".parse().unwrap(), &remove).expect().await.status, 409);
+}
+
+/// The command blocks its thread while the mock answers the discovery.
+#[tokio::test(flavor = "multi_thread")]
+async fn earlier_deployment_registered_again_names_a_working_way_back() {
+    let (process, mut old) = play(6, object(json!({}))).await;
+    let cli = Cli::new(env!("CARGO_BIN_EXE_e2e-abide"), &process);
+    let current = || cli.ok("services describe Cart")["deployment_id"].as_str().unwrap().to_owned();
+    let old_id = current();
+    cli.ok(&format!("deployments update {old_id} --header x-key=secret --yes"));
+    let old_call = call(&process, "/Cart/a/add");
+    let old_flow = old.attempt().await;
+    let mut new = join(&process, 6, object(json!({}))).await;
+    let new_id = current();
+
+    let again = process.admin.json("/deployments", json!({ "uri": old.uri })).expect().await;
+    assert_eq!(again.status, 200);
+    let register = format!("deployments register {}", old.uri);
+    assert_eq!(cli.ok(&register)["info"], again.field("info"));
+    let info = again.field("info").to_string();
+    assert!(info.contains(&format!("`Cart` still go to {new_id} at {}.", new.uri)), "{info}");
+    let new_call = call(&process, "/Cart/b/add");
+    let new_flow = new.attempt().await;
+
+    let command = info.split_once("run `abide ").unwrap().1.split_once('`').unwrap().0;
+    assert_eq!(cli.ok(&format!("{command} --yes"))["metadata"], json!({ "team": "a" }));
+    assert!(!cli.ok(&register)["info"].to_string().contains("still go to"));
+    let later_call = call(&process, "/Cart/c/add");
+    let later_flow = old.attempt().await;
+    assert_eq!(later_flow.headers["x-key"], "secret");
+    later_flow.finish("1");
+    assert_eq!(later_call.await.unwrap().status, 200);
+
+    // Each running flow retries on the deployment that started it.
+    for (played, flow, answer) in [(&mut old, old_flow, old_call), (&mut new, new_flow, new_call)] {
+        flow.fail(500, "not yet", &[]);
+        played.attempt().await.finish("1");
+        assert_eq!(answer.await.unwrap().status, 200);
+    }
+    process.stop();
 }
 
 #[tokio::test]

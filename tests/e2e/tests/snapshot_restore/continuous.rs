@@ -27,7 +27,7 @@ fn logging_vault(place: &str) -> Program {
 }
 
 /// Returns a moment after all acknowledged requests and before all later ones.
-async fn moment() -> Millis {
+pub(super) async fn moment() -> Millis {
     const MARGIN: Duration = Duration::from_millis(10);
     tokio::time::sleep(MARGIN).await;
     let now = Millis(Millis::of(SystemTime::UNIX_EPOCH.elapsed().unwrap()));
@@ -36,7 +36,7 @@ async fn moment() -> Millis {
 }
 
 /// Waits until the present is restorable, and returns all ranges.
-async fn until_restorable(admin: &Http) -> Vec<RestorableRange> {
+pub(super) async fn until_restorable(admin: &Http) -> Vec<RestorableRange> {
     let now = moment().await;
     wait::until("the log is uploaded", || async {
         let continuous = admin.get("/cluster").ok::<Cluster>().await.backups.unwrap().continuous;

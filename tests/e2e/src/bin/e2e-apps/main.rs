@@ -14,6 +14,7 @@ mod members;
 mod players;
 mod projected;
 mod register;
+mod shop;
 mod staff;
 mod timers;
 mod trouble;
@@ -47,6 +48,7 @@ fn main() -> ExitCode {
             abide_model::codec::become_next();
             register::serve()
         }
+        "shop" => shop::serve(),
         "staff" => staff::serve(),
         "tallies" => projected::serve_tallies(),
         "timers" => timers::serve(),
