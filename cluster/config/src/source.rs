@@ -40,6 +40,9 @@ const SECRETS: &[&str] = &[
     "postgres.url",
 ];
 
+/// Settings whose misspelled variables are refused. Ignoring them would leave the node open, or end a rollback for good.
+const SAFEGUARDS: [&str; 2] = ["auth.required", "upgrade.hold_level"];
+
 pub(super) fn parse(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
@@ -57,10 +60,9 @@ pub(super) fn parse(
     let mut merged = BTreeMap::new();
     // A program may have a variable such as `ABIDE_LOG` from before that section existed, and must still start.
     let is_released_section = |key: &str| is_section(key, &known) && !super::sections::Sections::NAMES.contains(&key);
-    // Ignoring a misspelled `auth.required` would leave the node open.
-    let is_auth_switch = |key: &str| levenshtein(key, "auth.required") <= 2;
+    let is_safeguard = |key: &str| SAFEGUARDS.iter().any(|safeguard| levenshtein(key, safeguard) <= 2);
     let is_setting = |Assignment { key, .. }: &Assignment| {
-        known.contains_key(key) || is_released_section(key) || is_auth_switch(key)
+        known.contains_key(key) || is_released_section(key) || is_safeguard(key)
     };
     let (named, others): (Vec<_>, Vec<_>) = environment.settings.into_iter().partition(is_setting);
     if let Some(file) = flags.file.as_ref().or(environment.file.as_ref()) {

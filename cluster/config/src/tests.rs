@@ -187,6 +187,13 @@ fn misspelled_auth_switch_is_refused() {
 }
 
 #[test]
+fn misspelled_hold_is_refused() {
+    for name in ["ABIDE_UPGRADE_HOLD_LEVEL", "ABIDE_UPGRADE__HOLD__LEVEL", "ABIDE_UPGRADES__HOLD_LEVEL"] {
+        assert!(faults(&[], &[(name, "14")])[0].contains("`upgrade.hold_level`"), "{name}");
+    }
+}
+
+#[test]
 fn unknown_variables_are_reported_and_ignored() {
     let read = config(&[], &[("ABIDE_VERSION", "1.2"), ("ABIDE_PARTITION", "3"), ("ABIDE_PARTITIONS", "4")]);
     let warnings: Vec<_> = read.ignored.iter().map(ToString::to_string).collect();
