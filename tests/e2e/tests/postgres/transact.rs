@@ -403,3 +403,20 @@ async fn step_with_its_own_role_or_settings_commits_durably_or_names_the_cause()
         assert_eq!(answer.status, 200, "{}", answer.text());
     }
 }
+
+/// A session keeps the setting of its start, as a connection keeps its server when the address moves to the new primary.
+#[tokio::test]
+async fn read_only_connections_are_replaced_after_a_failover() {
+    let Some(mut database) = InvoiceDatabase::start().await else { return };
+    let operator = database.0.client().await;
+    // The first step also finds the table missing.
+    for route in ["direct", "pgbouncer"] {
+        operator.batch_execute("ALTER DATABASE postgres SET default_transaction_read_only = on").await.unwrap();
+        let url = if route == "direct" { database.0.url() } else { database.0.start_bouncer().await };
+        let node = Program::new(app("billing")).env("DATABASE_URL", url).start();
+        let flow = send(&node.ingress, "once", json!({ "customer": route })).await;
+        wait_for_report(&node, &flow, &["in a read-only transaction"]).await;
+        operator.batch_execute("ALTER DATABASE postgres RESET default_transaction_read_only").await.unwrap();
+        database.assert_billed_once(&node.ingress, &flow, route).await;
+    }
+}

@@ -4,6 +4,8 @@ use sqlx::postgres::PgDatabaseError;
 
 use crate::StepError;
 
+/// A standby refuses a serializable transaction with this code.
+const NOT_SUPPORTED: &str = "0A000";
 const ACTIVE_TRANSACTION: &str = "25001";
 const READ_ONLY_TRANSACTION: &str = "25006";
 const IN_FAILED_TRANSACTION: &str = "25P02";
@@ -13,6 +15,11 @@ const RETRIED_CLASSES: [&str; 11] = ["08", "25", "26", "3F", "40", "42", "53", "
 
 fn refusal(error: &sqlx::Error) -> Option<&PgDatabaseError> {
     error.as_database_error()?.try_downcast_ref()
+}
+
+/// Returns whether a standby could be the cause of an error in one of our own statements.
+pub(super) fn suggests_standby(error: &sqlx::Error) -> bool {
+    refusal(error).is_some_and(|refusal| [READ_ONLY_TRANSACTION, NOT_SUPPORTED].contains(&refusal.code()))
 }
 
 /// Ends a step whose statement can never run in a step.

@@ -125,10 +125,11 @@ impl<'a> StepRow<'a> {
         let cluster = source(self.queries.clone())?.founding().ok_or("the node has not joined its cluster yet")?;
         let mut claim = self.insert(&cluster, session).await;
         if claim.as_ref().is_err_and(table::is_missing) {
-            table::create(self.pool).await.map_err(|error| format!("cannot create abide_steps.results: {error}"))?;
+            let created = session::leave_standby(self.pool, table::create(self.pool).await).await;
+            created.map_err(|error| format!("cannot create abide_steps.results: {error}"))?;
             claim = self.insert(&cluster, session).await;
         }
-        let claim = claim?;
+        let claim = session::leave_standby(self.pool, claim).await?;
         if let Some(queries) = &self.queries {
             cleanup::start_if_due(self.pool, cluster, queries);
         }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use sqlx::{AssertSqlSafe, PgConnection, PgPool, PgTransaction};
 
+use super::failure::suggests_standby;
+
 /// A frozen or unreachable node keeps its locks until Postgres ends its transaction, which by default takes hours.
 const LIMIT_IDLING: &str = "SELECT set_config('idle_in_transaction_session_timeout', '30s', true) \
     WHERE current_setting('idle_in_transaction_session_timeout') = '0'";
@@ -17,6 +19,9 @@ const RESTORE_ROLE: &str = "SELECT set_config(name, current_setting('abide.' || 
     FROM unnest(ARRAY['session_authorization', 'role']) name \
     WHERE current_setting('abide.' || name, true) NOT IN ('', current_setting(name))";
 const LIFT_TIMEOUT: &str = "SET LOCAL statement_timeout = 0";
+/// The server ends the session, so that PgBouncer drops its connection too. Only the role of the login may do that.
+const END_IF_READ_ONLY: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL ROLE NONE; \
+    SELECT pg_terminate_backend(pg_backend_pid()) WHERE current_setting('transaction_read_only') = 'on'";
 /// Lets the step's timer expire before its statement does, so that the flow sees code 408.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
@@ -66,6 +71,20 @@ fn limit_statements(timeout: Duration) -> Option<String> {
 pub(super) async fn begin_own(pool: &PgPool) -> sqlx::Result<PgTransaction<'static>> {
     let begin = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {LIFT_TIMEOUT}; {LIMIT_IDLING}; {MAKE_DURABLE}");
     pool.begin_with(AssertSqlSafe(begin)).await
+}
+
+/// Closes read-only connections if one has caused `result`. After a failover, the pool would keep those to the standby.
+pub(super) async fn leave_standby<T>(pool: &PgPool, result: sqlx::Result<T>) -> sqlx::Result<T> {
+    if result.as_ref().is_err_and(suggests_standby) {
+        // The failed connection is still returning to the pool, which lends its connections in turn.
+        for _ in 0..=pool.num_idle() {
+            let Ok(mut connection) = pool.acquire().await else { break };
+            if sqlx::raw_sql(END_IF_READ_ONLY).execute(&mut *connection).await.is_err() {
+                connection.close_on_drop();
+            }
+        }
+    }
+    result
 }
 
 /// Takes the transaction back from the user's code. Deferred triggers run first, so that they have the user's role.
