@@ -42,6 +42,8 @@ pub use self::export::{EXPORT_PAGE_BYTES_MAX, ExportPage};
 pub use self::report::{CheckReport, Finding, FindingKind, ReadCounts, Rollback, Verdict};
 pub use self::snapshot::SnapshotSource;
 use self::tally::Tally;
+use crate::cluster::Cluster;
+use crate::cluster::wire::ReplicaStatus;
 use crate::engine::Engine;
 use crate::request::Freshness;
 use crate::sink::SinkColumns;
@@ -272,9 +274,24 @@ pub fn export_index(engine: &Engine) -> ExportIndex {
         nodes: Some(wanted.nodes.values().filter(|node| node.state() != NodeState::Removed).count()),
         fingerprint: engine.holds().fingerprint(),
         has_other_builds: engine.holds().has_other_builds(),
-        switches_once: wanted.runs_one_build() && wanted.placements.values().all(|row| row.pinned_node().is_none()),
+        switches_once: switches_once(engine.cluster()),
         columns: engine.projections().columns(),
     }
+}
+
+/// Returns whether old code stays out of a partition once new code has run it. Nodes that all have different files, for
+/// example, leave a partition without an active build.
+fn switches_once(cluster: &Cluster) -> bool {
+    let wanted = cluster.wanted();
+    let reports = cluster.statuses();
+    let alive = reports.iter().filter(|(node, _)| cluster.is_alive(**node));
+    let mut replicas = alive.flat_map(|(_, report)| &report.status.replicas);
+    let admits_any_build = |replica: &ReplicaStatus| {
+        let has_peers = replica.members.as_ref().is_some_and(|members| members.voters.len() > 1);
+        has_peers && replica.partition != PartitionId::META.0 && replica.active_build == 0
+    };
+    let has_pins = wanted.placements.values().any(|row| row.pinned_node().is_some());
+    wanted.runs_one_build() && !has_pins && !replicas.any(admits_any_build)
 }
 
 /// Returns the page of `partition` that starts at the cursor `from`, which is empty for the first page.

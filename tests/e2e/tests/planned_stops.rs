@@ -3,6 +3,7 @@
 //! A closed [`LedgerGate`] keeps the steps of `shop` running, so the results do not depend on the machine's speed.
 
 use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use e2e::cluster::Plan;
@@ -158,6 +159,38 @@ async fn cancellation_after_leader_move_interrupts_the_step() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn write_after_leader_move_has_its_cause_in_the_history() {
+    let store = tempfile::tempdir().unwrap();
+    let place = store.path().display().to_string();
+    let settings = [("TO", place.as_str()), ("WINDOW", "1h"), ("KEY", "plain")];
+    let plan =
+        settings.into_iter().fold(shop(), |plan, (name, value)| plan.env(&format!("ABIDE_SNAPSHOT__{name}"), value));
+    let cluster = three_nodes(plan).await;
+    move_leader(&cluster, 0).await;
+    wait::until("the backup has begun", || async {
+        let status: Value = cluster.node(0).admin.get("/cluster").ok().await;
+        status["backups"]["continuous"]["ranges"].get(0).map(drop).ok_or(())
+    })
+    .await;
+    let gate = LedgerGate::close(&cluster.ledger());
+    send(&cluster.node(0).ingress, KEY, "place", 0).await;
+    wait::until("the first step has begun", || async { ledger::read(&cluster.ledger(), "begun").pop().ok_or(()) })
+        .await;
+    move_leader(&cluster, 1).await;
+    drop(gate);
+
+    let first = wait::within(wait::PATIENCE, POLL_INTERVAL, "the history has the write", || async {
+        let mut command = Command::new(ABIDE);
+        command.args(["--admin", cluster.node(1).admin.base(), "state", "history", "Order", KEY, "--json"]);
+        let output = command.env("ABIDE_SNAPSHOT__TO", &place).output().unwrap();
+        let mut documents = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
+        documents.find_map(|document| document.unwrap().get("change").cloned()).ok_or(output.stderr)
+    })
+    .await;
+    assert_eq!(first["causes"][0]["handler"], "place", "{first}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flow_on_killed_former_leader_completes() {
     let mut cluster = three_nodes(shop()).await;
     let gate = LedgerGate::close(&cluster.ledger());
@@ -265,7 +298,7 @@ async fn until_logged(process: &Process, text: &str) -> String {
     .await
 }
 
-/// Waits until one of the nodes has counted a step that was cut off.
+/// Waits until one of the nodes has counted a step that a stop cut off.
 async fn until_cut_off_is_counted(admins: &[&Http]) {
     wait::within(wait::PATIENCE, POLL_INTERVAL, "the metric counts the step", || async {
         let mut series = Vec::new();
@@ -273,7 +306,7 @@ async fn until_cut_off_is_counted(admins: &[&Http]) {
             let page = admin.get("/metrics").expect().await.text();
             series.extend(page.lines().filter(|line| line.starts_with(CUT_OFF)).map(str::to_owned));
         }
-        let is_counted = series.iter().any(|line| line.contains("reason=") && line.ends_with(" 1"));
+        let is_counted = series.iter().any(|line| line.contains(r#"reason="stopped""#) && line.ends_with(" 1"));
         if is_counted { Ok(()) } else { Err(series) }
     })
     .await;

@@ -19,7 +19,7 @@ const HELD_DELAY_MS: u64 = 250;
 /// Identifies a running attempt.
 #[derive(Clone, Debug)]
 pub struct AttemptRef {
-    pub(crate) id: InvocationId,
+    pub id: InvocationId,
     pub(crate) attempt: u32,
     partition: PartitionId,
     term: u64,

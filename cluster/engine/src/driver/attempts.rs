@@ -251,7 +251,10 @@ impl Attempts {
         if std::mem::replace(&mut self.recovered, abandoned) == abandoned {
             return Ok(());
         }
-        for id in self.started(|id| !self.loans.is_lent(id)) {
+        for attempt in self.kept().filter(|attempt| !self.loans.is_lent(attempt.id)) {
+            host.push(attempt.id.partition_key, HostEvent::Recover(attempt.clone().into()));
+        }
+        for id in self.started(|id| !self.loans.is_lent(id) && !self.is_kept(id)) {
             let partition = replicas.partition_of(id.partition_key);
             if let Some(term) = replicas.leadership(partition)
                 && let Some(row) = check_read(partition, replicas.view(partition).get::<Invocations>(&id))?
@@ -355,7 +358,7 @@ impl Attempts {
         let mut budgets = self.budgets.lock();
         budgets.memory.forget(is_lost);
         budgets.granted[self.driver.number].retain(|invocation| !is_lost(*invocation));
-        let started = budgets.change_limits(&mut self.admitted, |limits| limits.abandon(is_lost));
+        let started = budgets.change_limits(&mut self.admitted, |limits| limits.abandon(is_dropped));
         self.due.extend(budgets.distribute(started, self.driver));
         kept
     }

@@ -1,7 +1,11 @@
-//! Planned moves of leaders beside flows that are about to start.
+//! Planned moves of leaders beside flows.
 
-use abide::Registry;
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use abide::prelude::*;
+use abide::testing::cluster::{ClusterPlan, PartitionBuilds};
+use abide::{Map, Registry};
+use abide_model::id::{PartitionId, PartitionKey};
 
 use crate::SECOND;
 use crate::rolling::{NODES, Trio};
@@ -46,5 +50,115 @@ fn named_timers_during_leader_moves_lose_no_handover() {
         for key in 0..ALARMS {
             assert_eq!(client.object::<Alarm>(key.to_string()).rings().await.unwrap(), RINGS);
         }
+    });
+}
+
+static RUNNING: AtomicU32 = AtomicU32::new(0);
+
+#[object]
+struct Press {}
+
+#[handlers]
+impl Press {
+    #[handler(concurrency = 1)]
+    async fn print(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.run("print", || async {
+            RUNNING.fetch_add(1, Ordering::Relaxed);
+            tokio::time::sleep(20 * SECOND).await;
+            Ok(())
+        })
+        .await
+    }
+}
+
+#[test]
+fn step_after_its_leader_has_moved_keeps_its_slot() {
+    let mut plan = ClusterPlan::new(Registry::builder().bind::<Press>().build(), 1);
+    plan.partitions = 2;
+    Trio::run_planned(plan, async |trio| {
+        trio.lead(0).await;
+        let client = trio.client(0).await;
+        let key_in = |partition| {
+            let mut keys = (0..).map(|key: u32| key.to_string());
+            keys.find(|key| PartitionId::of(PartitionKey::of(key), 2) == PartitionId(partition)).unwrap()
+        };
+        for partition in 0..2 {
+            client.object::<Press>(key_in(partition)).print().send().await.unwrap();
+        }
+        trio.advance(SECOND).await;
+        trio.cluster().hand_over_if(0, 1, |partition| partition == PartitionId(0));
+        trio.advance(2 * SECOND).await;
+        assert_eq!(RUNNING.load(Ordering::Relaxed), 1);
+        trio.advance(20 * SECOND).await;
+        assert_eq!(RUNNING.load(Ordering::Relaxed), 2);
+    });
+}
+
+macro_rules! shelf {
+    ($module:ident, $member:ident) => {
+        mod $module {
+            use super::*;
+
+            #[object]
+            pub(super) struct Shelf {
+                books: Map<u32, Book>,
+            }
+
+            #[derive(Clone, Serialize, Deserialize)]
+            struct Book {
+                #[serde(default, alias = "copies")]
+                $member: u32,
+            }
+
+            #[handlers]
+            impl Shelf {
+                pub(super) fn put(&mut self, _cx: &mut Turn, count: u32) {
+                    self.books.insert(0, Book { $member: count });
+                }
+
+                pub(super) async fn count(&self, cx: &mut Flow) -> Result<u32, Terminal> {
+                    cx.run("walk", || async {
+                        WALKS.fetch_add(1, Ordering::Relaxed);
+                        tokio::time::sleep(15 * SECOND).await;
+                        Ok(())
+                    })
+                    .await?;
+                    Ok(self.books.get(&0).map_or(0, |book| book.$member))
+                }
+            }
+        }
+    };
+}
+
+static WALKS: AtomicU32 = AtomicU32::new(0);
+shelf!(old, copies);
+shelf!(new, volumes);
+
+fn one_build_of_shelves() -> ClusterPlan {
+    let mut plan = ClusterPlan::new(Registry::builder().bind::<old::Shelf>().build(), 1);
+    plan.build = 1;
+    plan.partition_builds = PartitionBuilds::One;
+    plan
+}
+
+#[test]
+fn shared_flow_of_the_old_build_reads_no_entry_of_the_new_one() {
+    Trio::run_planned(one_build_of_shelves(), async |trio| {
+        trio.cluster().hand_over(1, 0);
+        trio.cluster().hand_over(2, 0);
+        trio.advance(SECOND).await;
+        let client = trio.client(0).await;
+        client.object::<old::Shelf>("a").put(1).await.unwrap();
+        let deploy = async {
+            for node in [1, 2] {
+                trio.advance(SECOND).await;
+                trio.cluster().set_build(node, 2);
+                trio.deploy(node, Registry::builder().bind::<new::Shelf>().build()).await;
+                trio.advance(2 * SECOND).await;
+            }
+            trio.client(1).await.object::<new::Shelf>("a").put(7).await.unwrap();
+        };
+        let (count, ()) = tokio::join!(client.object::<old::Shelf>("a").count().into_future(), deploy);
+        assert_eq!((count.unwrap(), WALKS.load(Ordering::Relaxed)), (7, 1));
     });
 }

@@ -201,6 +201,10 @@ impl Attempts {
         self.finishing.attempts.get(&invocation).is_some_and(FinishingAttempt::is_kept)
     }
 
+    pub(super) fn kept(&self) -> impl Iterator<Item = &AttemptRef> {
+        self.finishing.attempts.values().filter(|attempt| attempt.is_kept()).map(|attempt| &attempt.flow.reference)
+    }
+
     /// Passes an event from another leader's entry to its attempt, if this node has kept that.
     pub(crate) fn observe(&mut self, effect: Effect, replicas: &Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         let (invocation, event) = match effect {
@@ -215,8 +219,23 @@ impl Attempts {
             }
             _ => return Ok(()),
         };
-        if self.is_kept(invocation) {
-            self.refresh(invocation, replicas)?;
+        let Some(attempt) = self.finishing.attempts.get_mut(&invocation).filter(|attempt| attempt.is_kept()) else {
+            return Ok(());
+        };
+        let partition = attempt.partition;
+        let has_foreign_entries = !replicas.partition(partition).admits_own_build()
+            && check_read(partition, self.shared_flows.lacks_entries(invocation, replicas.view(partition)))?;
+        // This code could misread those entries, so it sees no further event and ends with its steps. A notification may be
+        // the timeout of a step, and ends it now.
+        let event = match event {
+            event if !has_foreign_entries => {
+                self.refresh(invocation, replicas)?;
+                Some(event)
+            }
+            HostEvent::Notify { .. } => attempt.flow.urge(Urgency::Now),
+            _ => None,
+        };
+        if let Some(event) = event {
             self.notify(invocation, event, host);
         }
         Ok(())

@@ -131,6 +131,13 @@ impl SharedFlows {
         Ok(())
     }
 
+    /// Returns whether the attempt's object has collections, and has changed since the last refresh.
+    pub(super) fn lacks_entries(&self, id: InvocationId, view: &Overlay) -> Result<bool, ReadError> {
+        let Some(flow) = self.0.get(&id) else { return Ok(false) };
+        let row = view.get::<Objects>(&flow.object)?.unwrap_or_default();
+        Ok(flow.version != Some(row.version()) && !row.collections.is_empty())
+    }
+
     /// Returns whether `body` comes from an outdated attempt and depends on its entries. A step may read them too.
     pub(super) fn uses_old_entries(&self, id: InvocationId, body: &Body) -> bool {
         let is_outdated = self.0.get(&id).is_some_and(|flow| matches!(flow.place, AttemptPlace::Outdated));
