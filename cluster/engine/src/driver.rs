@@ -447,8 +447,8 @@ impl Driver {
         let Self { disk, replicas, peers, .. } = self;
         match input {
             PeerInput::RaftMessage { partition, message } => self.on_raft_message(partition, message),
-            // The sender retries, and the command could only wait meanwhile.
-            PeerInput::Propose { .. } if replicas.is_stalled(disk) || replicas.is_flooded() => Ok(()),
+            // The sender retries.
+            PeerInput::Propose { partition, .. } if !replicas.has_room_for_proposal(partition, disk) => Ok(()),
             PeerInput::Propose { partition, command } => replicas.propose(partition, *command),
             PeerInput::GroupChange(change) if change.transfer_to > 0 => {
                 let partition = PartitionId(change.partition);

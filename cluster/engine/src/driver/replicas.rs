@@ -377,6 +377,13 @@ impl Replicas {
             && self.open.values().any(|local| local.partition.is_writing() && local.leadership().is_some())
     }
 
+    /// Returns whether a command from another partition may queue. A busy disk is nearly always writing, so a stall alone
+    /// is no reason to drop it.
+    pub(super) fn has_room_for_proposal(&self, id: PartitionId, disk: &Disk) -> bool {
+        let is_full = self.is_stalled(disk) && self.get(id).is_some_and(Partition::has_full_write);
+        !is_full && !self.is_flooded()
+    }
+
     /// Returns whether checkpoints are so far behind that new work must wait.
     pub(super) fn is_over_budget(&self) -> bool {
         self.overlay_bytes() > 2 * self.settings.overlay_bytes
@@ -384,7 +391,7 @@ impl Replicas {
 
     /// Returns whether checkpoints are so far behind that entries and deliveries from other nodes are dropped. The
     /// limit is above that for requests, because dropped messages have to be sent again.
-    pub(super) fn is_flooded(&self) -> bool {
+    fn is_flooded(&self) -> bool {
         self.overlay_bytes() > 3 * self.settings.overlay_bytes
     }
 

@@ -156,6 +156,14 @@ impl Partition {
         self.proposals.applied
     }
 
+    /// Returns whether the waiting commands fill the next write.
+    #[must_use]
+    pub fn has_full_write(&self) -> bool {
+        let pending = &self.proposals.pending;
+        pending.len() >= COMMANDS_PER_ENTRY_MAX
+            || pending.iter().map(|(_, length)| length).sum::<usize>() >= WRITE_BYTES_SOFT_MAX
+    }
+
     /// Queues a command, or refuses it if it is too large for the log.
     pub(super) fn take_command(&mut self, command: Command) {
         let request = command.request;

@@ -2,6 +2,7 @@
 
 use abide_host::Job;
 use abide_model::command::FireTimers;
+use abide_model::limits::COMMANDS_PER_ENTRY_MAX;
 use abide_storage::{LogBatch, LogEntry, RecoveredLog, StorageError};
 use parking_lot::Mutex;
 
@@ -55,13 +56,17 @@ struct HeldNode {
 
 impl HeldNode {
     fn new() -> Self {
+        Self::with(Writers::InPlace)
+    }
+
+    fn with(writers: Writers) -> Self {
         let registry = Registry::builder().bind::<Counter>().bind::<Stepper>().build();
         let queues = DriverHandle::new(1024);
         let host_settings = HostSettings { partitions: 1, ..HostSettings::default() };
         let host = Host::start(registry.clone(), queues.0.clone(), host_settings).unwrap();
         let gate = Arc::default();
         let log = HeldLog { log: MemLog::new(), gate: Arc::clone(&gate) };
-        let settings = DriverSettings { writers: Writers::InPlace, ..settings(1, 1 << 20) };
+        let settings = DriverSettings { writers, ..settings(1, 1 << 20) };
         let state = Arc::new(MemState::new());
         let (mut driver, engine) = open_alone(log, &state, settings, &host, queues, registry).unwrap();
         driver.lead().unwrap();
@@ -157,4 +162,21 @@ fn turn_on_a_load_that_missed_an_earlier_command_runs_again() {
     node.driver.host.flush();
     node.take_event();
     node.assert_returns(turn, "42");
+}
+
+#[test]
+fn commands_of_peers_during_a_sync_queue_up_to_a_limit() {
+    let mut node = HeldNode::with(Writers::Threads);
+    let command = || Command::new(Body::FireTimers(FireTimers {}));
+    let _closed = node.gate.lock();
+    node.driver.disk.set_inline(false);
+    node.driver.replicas.propose(P0, command()).unwrap();
+    node.driver.pump().unwrap();
+    assert!(node.driver.replicas.is_stalled(&node.driver.disk));
+
+    let before = node.driver.replicas.partition(P0).ticket();
+    for _ in 0..2 * COMMANDS_PER_ENTRY_MAX {
+        node.driver.on_peer_input(PeerInput::Propose { partition: P0, command: Box::new(command()) }).unwrap();
+    }
+    assert_eq!(node.driver.replicas.partition(P0).ticket() - before, COMMANDS_PER_ENTRY_MAX as u64);
 }
