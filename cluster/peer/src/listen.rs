@@ -18,7 +18,7 @@ use crate::{
         TrackedExecutor,
     },
     inbound::{InboundConnection, Security},
-    io::BoxIo,
+    io::{BoxIo, configure},
     metrics,
     pool::REQUESTS_MAX,
     service::PeerHandler,
@@ -119,7 +119,7 @@ async fn serve<S: PeerHandler>(tcp: TcpStream, remote: SocketAddr, context: &Arc
 }
 
 async fn secure(tcp: TcpStream, context: &PeerContext) -> Result<(BoxIo, Security), String> {
-    tcp.set_nodelay(true).map_err(|error| error.to_string())?;
+    configure(&tcp).map_err(|error| error.to_string())?;
     let Some(store) = &context.tls else { return Ok((Box::new(tcp), Security::Plain)) };
     match context.settings.tls_mode() {
         TlsMode::Off => Ok((Box::new(tcp), Security::Plain)),

@@ -16,7 +16,7 @@ use crate::{
     },
     error::NotSent,
     identity::NodeId,
-    io::BoxIo,
+    io::{BoxIo, configure},
     message::{HelloRequest, WireIdentity},
     refusal::{Agreement, Refusal, validate},
     settings::TlsMode,
@@ -152,7 +152,7 @@ async fn secure(context: &PeerContext, addr: &str, to: Option<NodeId>) -> Result
 
 async fn dial(addr: &str) -> Result<TcpStream, DialError> {
     let tcp = TcpStream::connect(addr).await.map_err(DialError::Tcp)?;
-    tcp.set_nodelay(true).map_err(DialError::Tcp)?;
+    configure(&tcp).map_err(DialError::Tcp)?;
     Ok(tcp)
 }
 
