@@ -122,8 +122,8 @@ fn goal(
     next.collect()
 }
 
-/// Chooses the voters, preferring replicas on usable nodes and current voters. A short outage therefore costs no
-/// replica its vote.
+/// Chooses the voters, preferring replicas on usable nodes, then an even spread over zones, then current voters. A
+/// short outage therefore costs no replica its vote.
 fn voters(
     cx: &PlanContext<'_>,
     partition: PartitionId,
@@ -141,7 +141,8 @@ fn voters(
         let best = wanted.iter().filter(|replica| !chosen.contains(replica)).min_by_key(|replica| {
             let crowd = in_zone(cx, &nodes, replica.node);
             let ready = cx.is_caught_up(group, **replica);
-            (!cx.is_usable(replica.node), !votes(replica), !ready, **replica != leader, crowd, **replica)
+            let can_vote = votes(replica) || ready;
+            (!cx.is_usable(replica.node), !can_vote, crowd, !votes(replica), !ready, **replica != leader, **replica)
         });
         let Some(best) = best else { break };
         chosen.insert(*best);

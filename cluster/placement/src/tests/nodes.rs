@@ -181,6 +181,21 @@ fn replicas_are_spread_over_zones() {
 }
 
 #[test]
+fn meta_after_growth_survives_the_loss_of_any_zone() {
+    let zones = ["", "", "", "b", "c", "b", "c"];
+    let mut world = ModelCluster::new(4);
+    for (node, zone) in (1..).zip(zones).skip(1) {
+        world.join(node, zone);
+        world.settle();
+    }
+    let voters = members(&world, META).0;
+    for zone in zones {
+        let lost = voters.iter().filter(|node| zones[**node as usize - 1] == zone).count();
+        assert!(lost * 2 < voters.len(), "{voters:?}");
+    }
+}
+
+#[test]
 fn new_zone_receives_replicas() {
     let mut world = ModelCluster::new(4);
     for (n, zone) in [(2, ""), (3, "b")] {

@@ -1,5 +1,6 @@
 {{- /* An upgrade with --reuse-values lacks newer values. */}}
 {{- $stopWait := hasKey .Values "stopWaitSeconds" | ternary .Values.stopWaitSeconds 20 | int }}
+{{- $variables := print (include (print .Template.BasePath "/settings.yaml") .) (toJson .Values.env) }}
 {{- $scheme := include "abide.scheme" . -}}
 {{- $sizesFromRequest := include "abide.sizesFromRequest" . -}}
 apiVersion: apps/v1
@@ -46,6 +47,12 @@ spec:
                 labelSelector:
                   matchLabels: {{- include "abide.selector" . | nindent 20 }}
       {{- end }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "abide.selector" . | nindent 14 }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -70,6 +77,12 @@ spec:
                 fieldRef: { fieldPath: metadata.name }
             - name: ABIDE_PEER__ADVERTISE
               value: $(POD_NAME).{{ include "abide.peers" . }}:5122
+            {{- if not (contains "ABIDE_CLUSTER__ZONE" $variables) }}
+            # Kubernetes copies this label from the pod's machine since 1.35. Without it, the zone is empty.
+            - name: ABIDE_CLUSTER__ZONE
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
+            {{- end }}
             {{- if $sizesFromRequest }}
             # Kubernetes rounds the request up. Without a request it passes 0, and the node counts the processors itself.
             - name: ABIDE_PROCESSORS
