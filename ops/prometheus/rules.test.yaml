@@ -476,6 +476,32 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'abide_host_silent_steps{job="abide", instance="a", service="Mail", handler="send"}', values: 0x9 1x80}
+    alert_rule_test:
+      - {alertname: AbideStepSilent, eval_time: 14m, exp_alerts: []}
+      - alertname: AbideStepSilent
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, service: Mail, handler: send}
+            exp_annotations:
+              summary: "Steps of Mail/send make no progress: 1."
+              runbook: ops/manual/src/operate/alerts.md#abidestepsilent
+
+  - interval: 1m
+    input_series:
+      - {series: 'abide_partition_term{job="abide", instance="a", partition="p0"}', values: 1x9 2+1x80}
+    alert_rule_test:
+      - {alertname: AbideFrequentElections, eval_time: 19m, exp_alerts: []}
+      - alertname: AbideFrequentElections
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide}
+            exp_annotations:
+              summary: "A partition has changed its leader 11 times in 15 minutes."
+              runbook: ops/manual/src/operate/alerts.md#abidefrequentelections
+
+  - interval: 1m
+    input_series:
       - {series: 'abide_holds{job="abide", instance="a", cause="quarantined"}', values: 0x9 1x80}
       - {series: 'abide_holds{job="abide", instance="b", cause="quarantined"}', values: 0x9 1x80}
       - {series: 'abide_holds{job="abide", instance="a", cause="paused"}', values: 0x9 1x80}

@@ -61,6 +61,13 @@ groups:
           summary: "Partitions that stop if another node fails: {{ $value }}."
           runbook: ops/manual/src/operate/alerts.md#abideonenodefromstandstill
 
+      - alert: AbideFrequentElections
+        expr: max by (job) (changes(abide_partition_term[15m])) > 10
+        labels: {severity: warning}
+        annotations:
+          summary: "A partition has changed its leader {{ $value }} times in 15 minutes."
+          runbook: ops/manual/src/operate/alerts.md#abidefrequentelections
+
       - alert: AbideReplicaLag
         expr: max by (job, partition) (abide_follower_lag_entries) > 10000
         for: 5m
@@ -293,6 +300,14 @@ groups:
         annotations:
           summary: "Code of {{ $labels.service }}/{{ $labels.handler }} blocks threads: {{ $value }}."
           runbook: ops/manual/src/operate/alerts.md#abidethreadblocked
+
+      - alert: AbideStepSilent
+        expr: sum by (job, service, handler) (abide_host_silent_steps) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Steps of {{ $labels.service }}/{{ $labels.handler }} make no progress: {{ $value }}."
+          runbook: ops/manual/src/operate/alerts.md#abidestepsilent
 
       - alert: AbideCodeHeld
         expr: max by (job, cause) (abide_holds{cause!="paused"}) > 0

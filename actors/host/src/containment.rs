@@ -12,6 +12,7 @@
 //! | `crashes` | the file that names the code which ended the process |
 //! | `cut_offs` | counts the steps that could not finish |
 //! | `memory` | finds the call that makes the process grow |
+//! | `silent` | lists the steps that make no progress |
 //! | `warnings` | limits the log lines of each handler |
 
 mod blocking;
@@ -21,6 +22,7 @@ mod holds;
 mod lanes;
 pub(crate) mod marker;
 mod memory;
+mod silent;
 mod slow;
 mod stopwatch;
 mod warnings;
@@ -41,6 +43,8 @@ pub use self::crashes::{CrashFile, NodeFacts, Verdict};
 pub use self::cut_offs::{CutOffLog, CutOffReport};
 pub use self::holds::KnownHolds;
 pub(crate) use self::lanes::{JobSource, LaneCache, LaneKey};
+pub(crate) use self::silent::SilentListing;
+pub use self::silent::SilentStep;
 use crate::guard::catch;
 use crate::port::Refusal;
 
@@ -61,6 +65,7 @@ struct ContainmentInner {
     blocking: blocking::ThreadPermits,
     crashes: CrashFile,
     cut_offs: CutOffLog,
+    silent_steps: silent::SilentSteps,
     warnings: warnings::WarningBudget,
     /// Apart from `watchdog`, because the report of a death must not wait for a thread that allocates.
     markers: Mutex<Vec<Arc<marker::Marker>>>,

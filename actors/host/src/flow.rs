@@ -12,6 +12,7 @@ mod lease;
 mod parts;
 mod pool;
 mod routes;
+mod silence;
 mod worker;
 
 use std::cell::{Cell, RefCell};

@@ -27,6 +27,7 @@ const FLOWS_ACTIVE: &str = "abide_host_flows_active";
 const FLOW_ATTEMPTS: &str = "abide_host_flow_attempts_total";
 const FLOW_INTERRUPTIONS: &str = "abide_host_flow_interruptions_total";
 const STEPS_CUT_OFF: &str = "abide_steps_cut_off_total";
+const SILENT_STEPS: &str = "abide_host_silent_steps";
 const FLOW_SUSPENSIONS: &str = "abide_host_flow_suspensions_total";
 const ATTEMPT_FAILURES: &str = "abide_host_attempt_failures_total";
 const SPECULATION_REJECTED: &str = "abide_host_speculation_rejected_total";
@@ -110,6 +111,10 @@ impl ShardMetrics {
 
 pub(crate) fn steps_cut_off(reason: CutReason) -> Counter {
     counter!(STEPS_CUT_OFF, "reason" => reason.word())
+}
+
+pub(crate) fn silent_steps(service: &str, handler: &str) -> Gauge {
+    gauge!(SILENT_STEPS, "service" => service.to_owned(), "handler" => handler.to_owned())
 }
 
 /// Counts direct calls that a full thread refuses.

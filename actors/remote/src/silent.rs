@@ -26,6 +26,9 @@ pub struct SilentHandler {
     /// The likely causes, in words.
     #[prost(string, tag = "6")]
     pub hint: String,
+    /// The name of the step, for a native flow.
+    #[prost(string, optional, tag = "7")]
+    pub step: Option<String>,
 }
 
 impl SilentHandler {
@@ -74,6 +77,7 @@ impl SilentRequests {
             invocation: request.id.to_string(),
             silent_ms: Millis::of(request.since.elapsed()),
             hint: request.hint.to_owned(),
+            step: None,
         }))
     }
 

@@ -12,6 +12,7 @@ mod connect;
 mod contacts;
 mod gauges;
 mod lifecycle;
+mod links;
 mod lookups;
 mod names;
 mod published;
@@ -42,6 +43,7 @@ use addresses::AddressBook;
 pub use backup_log::LogBackupSettings;
 pub use connect::{roster, until_known};
 pub use gauges::observe_cluster;
+pub(crate) use links::poorly_linked;
 pub use names::CodeName;
 pub(crate) use names::PeerPrograms;
 pub use quotas::{AnonymousQuota, QuotaExceeded, QuotaMeters};
@@ -124,6 +126,7 @@ struct ClusterInner {
     space: space::SpaceState,
     leader_reports: ready::LeaderReports,
     lifecycle: lifecycle::Lifecycle,
+    links: links::Links,
     /// Whether [`Cluster::check_caught_up`] has passed since the start.
     has_caught_up: AtomicBool,
     has_open_proxy: AtomicBool,
@@ -189,6 +192,7 @@ impl Cluster {
             space: space::SpaceState::default(),
             leader_reports: ready::LeaderReports::default(),
             lifecycle: lifecycle::Lifecycle::default(),
+            links: links::Links::new(),
             has_caught_up: AtomicBool::new(false),
             has_open_proxy: AtomicBool::new(false),
             certificates: Mutex::default(),

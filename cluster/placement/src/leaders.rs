@@ -12,7 +12,8 @@
 //! only for leaving a node that is not active. So is a voter without the partition's active build, unless it is pinned.
 //! Leaders on a slow disk transfer leadership by themselves.
 //!
-//! No leader moves for balance during a rollout, because the next stop would move it again.
+//! No leader moves for balance during a rollout, because the next stop would move it again. None moves for balance
+//! to a node that flaps or is distant.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -163,6 +164,7 @@ fn balance(
     for (partition, (group, leader)) in free {
         let mut successors = fast_successors(cx, partition, group, leader);
         successors.retain(|successor| cx.has_active_build(partition, successor.node));
+        successors.retain(|successor| !cx.seen.poorly_linked.contains(&successor.node));
         moves.insert(partition, (leader, successors));
     }
     while left > 0 {

@@ -13,6 +13,8 @@ pub struct Seen {
     pub groups: BTreeMap<PartitionId, GroupSeen>,
     /// The replicas whose nodes still finish steps that they began as leaders.
     pub keeping: BTreeSet<(PartitionId, ReplicaId)>,
+    /// The nodes that flap or are distant.
+    pub poorly_linked: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -177,6 +177,12 @@ pub trait Execution {
         None
     }
 
+    /// Like [`Execution::open_steps`], but returns `None` while a timeout of the flow is pending.
+    #[doc(hidden)]
+    fn steps_without_timeout(&self) -> Option<OpenSteps> {
+        None
+    }
+
     /// Restricts the start of further steps, so that the attempt can end. Call it before each poll from then on.
     #[doc(hidden)]
     fn wind_down(&mut self, _urgency: Urgency) {}
@@ -464,6 +470,10 @@ impl Execution for Attempt {
 
     fn open_steps(&self) -> Option<OpenSteps> {
         self.replay.borrow().open_steps()
+    }
+
+    fn steps_without_timeout(&self) -> Option<OpenSteps> {
+        self.replay.borrow().steps_without_timeout()
     }
 
     fn wind_down(&mut self, urgency: Urgency) {

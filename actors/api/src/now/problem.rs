@@ -93,7 +93,7 @@ pub enum ProblemKind {
     Prepared,
     /// Several objects share a value of a unique field. Counts values.
     Duplicates,
-    /// A deployment sends nothing for attempts or turns. Counts invocations.
+    /// A native step makes no progress, or a deployment sends nothing for attempts or turns. Counts invocations.
     Silent,
     /// A Kafka subscription is not read, or lags. Counts unread records.
     Subscription,
@@ -124,7 +124,7 @@ impl ProblemKind {
             Self::Failing | Self::Held => "ops/manual/src/operate/troubleshooting.md#an-invocation-is-stuck",
             Self::Schedule | Self::StaleSchedule => "ops/manual/src/guides/schedules.md",
             Self::DeadLetters => "ops/manual/src/guides/errors.md#redrive-a-dead-letter",
-            Self::Silent => "ops/manual/src/reference/restate.md#requests-to-deployments",
+            Self::Silent => "ops/manual/src/operate/alerts.md#abidestepsilent",
             Self::Mailbox => "ops/manual/src/reference/limits.md#mailboxes",
             Self::ChangedValue => "ops/manual/src/guides/state.md#stored-and-refused-values",
             Self::Import => "ops/manual/src/operate/import.md",

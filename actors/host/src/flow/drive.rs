@@ -26,6 +26,7 @@ use super::alarm::RetryAlarm;
 use super::halt::{Halt, HaltStep};
 use super::idle::IdleTimer;
 use super::parts::parts;
+use super::silence::SilenceWatch;
 use super::{AttemptSlot, JournalEvent, submit_with_retries};
 use crate::authorize::FlowOwner;
 use crate::containment::marker;
@@ -172,6 +173,7 @@ impl<P: Port> AttemptTask<P> {
         let mut halt = Halt::default();
         loop {
             let alive = || slot.is_alive();
+            let mut silence = SilenceWatch::default();
             let polled = poll_fn(|cx| {
                 if let Some(alarm) = &mut self.alarm {
                     alarm.arm(self.env.now(), cx);
@@ -182,9 +184,13 @@ impl<P: Port> AttemptTask<P> {
                 if let Some(owner) = self.owner.as_mut().filter(|_| take_caller_read()) {
                     owner.note_caller_read(&self.env);
                 }
+                if polled.is_pending() && !self.is_remote {
+                    silence.poll(slot, &self.env, cx);
+                }
                 polled
             })
             .await;
+            drop(silence);
             match polled {
                 PollOutcome::Gone => return,
                 PollOutcome::Yielded(cut_off) => {

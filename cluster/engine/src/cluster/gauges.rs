@@ -20,10 +20,15 @@ pub fn observe_cluster(cluster: &Cluster, partitions: u32, is_ready: bool) {
     gauge!("abide_snapshot_interval_seconds").set(Duration::from_millis(wanted.number(&SNAPSHOT_INTERVAL)));
     gauge!("abide_node_info", "member" => cluster.node().to_string()).set(1.0);
     gauge!("abide_node_unreachable", "member" => cluster.node().to_string()).set(0.0);
+    gauge!("abide_node_round_trip_seconds", "member" => cluster.node().to_string()).set(0.0);
     for (node, row) in wanted.nodes.iter().filter(|(node, _)| **node != cluster.node()) {
         let is_alive = reports.get(node).is_some_and(|report| report.is_alive(now));
         let is_missed = !is_alive && row.state() != NodeState::Removed;
         gauge!("abide_node_unreachable", "member" => node.to_string()).set(u8::from(is_missed));
+        let link = reports.get(&cluster.node()).and_then(|own| own.status.link_to(*node));
+        if let Some(micros) = link.and_then(|link| link.round_trip_us) {
+            gauge!("abide_node_round_trip_seconds", "member" => node.to_string()).set(Duration::from_micros(micros));
+        }
     }
     for (id, state) in cluster.availability((0..partitions).map(PartitionId).chain([PartitionId::META])) {
         gauge!("abide_partition_available", "partition" => id.to_string()).set(u8::from(state.serves));

@@ -15,6 +15,8 @@ use super::{Cluster, Route, SILENCE_MAX, node_of};
 /// Time for which a partition with a quorum may lack a leader. Requests wait through an election, and a failover must
 /// not take every node out of its load balancer.
 const ELECTION_MAX: Duration = Duration::from_secs(5);
+/// Time for which the node's disk or its copy of meta may stand still.
+const STALL_MAX: Duration = Duration::from_secs(3);
 
 /// The latest report of each partition's leader.
 #[derive(Default)]
@@ -71,6 +73,8 @@ pub enum NotReady {
     CatchingUp { waiting: usize, groups: u32 },
     #[error("the node has paused its handlers for a short time, after repeated crashes outside of any handler")]
     PausedAfterCrashes,
+    #[error("the node's disk or its copy of the cluster's tables makes no progress")]
+    Stalled,
 }
 
 impl Cluster {
@@ -104,7 +108,19 @@ impl Cluster {
     /// has caught up since its start.
     pub fn check_readiness(&self, partitions: u32) -> Result<(), NotReady> {
         self.check_serving(partitions)?;
-        self.check_caught_up(partitions)
+        self.check_caught_up(partitions)?;
+        self.check_progress()
+    }
+
+    /// Tokens, deployments and reads need this node's own replicas, even if it leads nothing. A stall of all disks does not
+    /// count, because no other node would serve better.
+    fn check_progress(&self) -> Result<(), NotReady> {
+        let now = Instant::now();
+        let reports = self.all_statuses();
+        let Some(own) = reports.get(&self.node()) else { return Ok(()) };
+        let has_healthy_disk = reports.values().any(|report| report.is_alive(now) && report.status.disk_delay_ms == 0);
+        let disk_hangs = has_healthy_disk && Duration::from_millis(own.status.disk_delay_ms) >= STALL_MAX;
+        if disk_hangs || own.stalled_for(PartitionId::META) >= STALL_MAX { Err(NotReady::Stalled) } else { Ok(()) }
     }
 
     /// The released form of [`Cluster::check_readiness`], which tests reach through `SimulatedCluster::known`.
@@ -168,6 +184,32 @@ mod tests {
         }
         report(&cluster, 3, true);
         assert_eq!(cluster.check_serving(1), Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn readiness_with_hung_disk_ends_only_if_another_disk_works() {
+        let cluster = led_by(2);
+        for (node, is_ready) in [(1, false), (2, false), (3, true)] {
+            cluster.record_status(NodeId(node), NodeStatus { disk_delay_ms: 3_000, ..NodeStatus::default() });
+            assert_eq!(cluster.check_progress().is_ok(), is_ready);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn readiness_with_stalled_meta_ends_until_it_applies_again() {
+        let cluster = led_by(2);
+        let report_meta = |node, applied| {
+            let replicas = vec![ReplicaStatus { partition: PartitionId::META.0, applied, ..ReplicaStatus::default() }];
+            cluster.record_status(NodeId(node), NodeStatus { replicas, ..NodeStatus::default() });
+        };
+        report_meta(2, 9);
+        for second in 0..=STALL_MAX.as_secs() {
+            report_meta(1, 5);
+            assert_eq!(cluster.check_progress().is_ok(), second < STALL_MAX.as_secs());
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+        report_meta(1, 6);
+        assert_eq!(cluster.check_progress(), Ok(()));
     }
 
     #[tokio::test(start_paused = true)]

@@ -44,7 +44,8 @@ impl NodeStatus {
 
     /// Returns whether the node gives its leaderships away by itself, or would refuse their calls for a while.
     pub(crate) fn avoids_leading(&self) -> bool {
-        self.disk_delay_ms > 0 || self.disk_low || self.stopping || self.holds.iter().any(Hold::is_crash_pause)
+        let has_fault = self.disk_delay_ms > 0 || self.disk_low || self.cut_off_from().is_some();
+        has_fault || self.stopping || self.holds.iter().any(Hold::is_crash_pause)
     }
 }
 
@@ -84,6 +85,7 @@ impl Cluster {
         if let Some(backup) = status.backup.as_ref().filter(|_| node != self.0.node) {
             self.note_log_marks(&backup.log_marks);
         }
+        self.0.links.note(self.0.node, node, &status);
         let at = Instant::now();
         if connected {
             self.0.leader_reports.note(node, &status, at);

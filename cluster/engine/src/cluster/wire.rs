@@ -17,6 +17,7 @@ mod backup;
 mod compaction;
 mod full;
 mod index;
+mod link;
 mod loan;
 mod quota;
 mod watch;
@@ -25,6 +26,7 @@ pub use backup::{BackupStatus, LogMark, RangeStatus};
 pub(crate) use compaction::{CompactRound, RoundOutcome};
 pub use full::FullStatus;
 pub(crate) use index::{DeclaredIndexes, PartitionScan};
+pub use link::{LinkReport, LinkStatus};
 pub(crate) use loan::{AttemptCommands, AttemptEvents, CodeStatus, LentVersion, WireAttempt, WireAttemptEvent};
 pub use quota::QuotaStatus;
 pub(crate) use watch::{ChangePoll, ChangePosition, ChangeReport};
@@ -178,6 +180,9 @@ pub struct NodeStatus {
     pub awaits_steps: bool,
     #[prost(bool, tag = "66")]
     pub has_just_restarted: bool,
+    /// `None` for builds up to level 14.
+    #[prost(message, optional, tag = "67")]
+    pub links: Option<LinkReport>,
 }
 
 /// The part of a node's status that describes one replica.

@@ -1,4 +1,4 @@
-//! Moves leaders in a planned way: for the placement, for the active build, and before a stop.
+//! Moves leaders in a planned way: for the placement, for the active build, after a link has broken, and before a stop.
 //!
 //! A handover closes the partition, records its running attempts in the log, and then transfers the leadership. The
 //! attempts finish their steps on this node (decision 0043). A leader with a slow disk skips all this, because the
@@ -164,7 +164,7 @@ impl Handovers {
         Ok(())
     }
 
-    /// Begins the handovers that a stop or a deploy needs.
+    /// Begins the handovers that a stop, a deploy or a broken link needs.
     pub(super) fn tick(
         &mut self,
         replicas: &mut Replicas,
@@ -182,7 +182,7 @@ impl Handovers {
         for id in led {
             self.follow_builds(id, &reports, replicas)?;
             let partition = replicas.partition(id);
-            if !self.is_retiring() && partition.admits_own_build() {
+            if !self.is_retiring() && partition.admits_own_build() && !self.cluster.has_broken_link() {
                 continue;
             }
             let Some(to) = self.successor(partition, &reports) else { continue };
@@ -261,7 +261,10 @@ impl Handovers {
             let leads = status.replicas.iter().filter(|replica| replica.leads).count() + planned;
             let rank = (has_build, is_near, !status.avoids_leading(), Reverse(leads), progress.matched);
             // A transfer to a lagging voter stalls the partition, so a leader that can serve waits for it.
-            let is_fit = if partition.is_fenced() { has_build } else { self.is_retiring() || (has_build && is_near) };
+            let is_ready = has_build && is_near;
+            // A node that gives its own leaders away would be no better than one with a broken link.
+            let would_stay = !partition.admits_own_build() || !status.avoids_leading();
+            let is_fit = if partition.is_fenced() { has_build } else { self.is_retiring() || (is_ready && would_stay) };
             is_fit.then_some((rank, progress.replica))
         };
         let voters = stats

@@ -196,6 +196,7 @@ impl Peers {
             held_level: self.cluster.held_level(),
             awaits_steps: self.cluster.awaits_steps(),
             has_just_restarted: self.cluster.has_just_restarted(),
+            links: Some(self.cluster.review_links()),
         };
         locality.set_plan(super::locality::plan(&self.cluster, &status, self.partitions));
         for node in self.cluster.contacts() {

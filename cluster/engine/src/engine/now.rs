@@ -283,9 +283,10 @@ impl Overview {
     }
 
     pub(super) fn own_activity(&self) -> Activities {
+        let steps = self.router.host().containment().silent_steps();
         Activities {
             handlers: self.router.driver().activity().report(),
-            silent: self.inspection.deployments.silent_handlers(),
+            silent: silence::own(steps, self.inspection.deployments.silent_handlers(), clock::now()),
             busy_deployments: self.inspection.deployments.busy_deployments(),
             changed_values: changed_values::own(&self.registry),
             cut_offs: self.router.host().containment().cut_offs().recent(clock::now()),

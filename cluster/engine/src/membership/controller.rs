@@ -151,7 +151,7 @@ impl LivenessTracker {
     /// Returns the observed state of the cluster at `now`.
     pub(crate) fn observe(&mut self, cluster: &Cluster, now: Instant) -> Seen {
         let report = cluster.statuses();
-        let mut seen = Seen::default();
+        let mut seen = Seen { poorly_linked: crate::cluster::poorly_linked(&report, now).collect(), ..Seen::default() };
         for node in cluster.wanted().nodes.keys() {
             let last_seen = self.last_seen.entry(*node).or_insert(now);
             if let Some(report) = report.get(node) {

@@ -314,6 +314,13 @@ fn balance_during_a_rollout_moves_no_leader() {
 }
 
 #[test]
+fn balance_skips_poorly_linked_nodes() {
+    let (world, mut seen) = lopsided();
+    seen.poorly_linked.insert(NodeId(2));
+    assert_eq!(successors(&world, &seen), [NodeId(3)].into());
+}
+
+#[test]
 fn balance_skips_nodes_without_the_active_build() {
     let (world, mut seen) = lopsided();
     seen.groups.values_mut().for_each(|group| group.active_build = 1);

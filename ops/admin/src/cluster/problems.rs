@@ -1,13 +1,13 @@
 //! Detects cluster problems and describes them, most severe first.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use abide_api::{Problem, ProblemKind, ProblemRow, Severity, Time, Verdict};
 use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
 use abide_model::setting::REPLACE_AFTER;
-use abide_model::table::NodeState;
+use abide_model::table::{NodeRow, NodeState};
 use abide_peer::{Bound, Refusal, RequestClass};
 use abide_placement::{GroupSeen, PlanLimits};
 
@@ -65,6 +65,7 @@ pub(super) fn find(view: &ClusterView) -> Vec<Problem> {
         found.extend(view.full(*node).map(|(to, bound)| full(*node, to, bound)));
     }
     found.extend(few_nodes(view));
+    found.extend(essential_zones(view));
     found.extend(builds(view));
     found.extend(access_rules(view));
     found.extend(super::backups::problems(view));
@@ -106,6 +107,13 @@ fn unreached(view: &ClusterView, node: NodeId) -> Option<String> {
     }
 }
 
+/// Returns a node that hears `node`, although this one has missed it for longer than their views can differ.
+fn witness(view: &ClusterView, node: NodeId) -> Option<NodeId> {
+    let is_missed = view.silent(node).is_none_or(|silent| silent >= 2 * SILENCE_MAX);
+    let mut alive = view.reports.iter().filter(|(other, _)| is_missed && view.is_alive(**other));
+    alive.find(|(_, report)| report.status.link_to(node).is_some()).map(|(other, _)| *other)
+}
+
 /// Returns whether a partition on `node` has no leader, and no majority on live nodes.
 fn is_needed_for_quorum(view: &ClusterView, node: NodeId) -> bool {
     view.wanted.placements.iter().any(|(partition, row)| {
@@ -123,6 +131,9 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
     if !view.is_alive(node) {
         let since = view.silent(node).map_or_else(String::new, |silent| format!(" for {}", span(silent)));
         let next = match state {
+            _ if let Some(witness) = witness(view, node) => {
+                format!("it runs, and {witness} reaches it: check the network between it and {}", view.own_node)
+            }
             NodeState::Draining if view.is_empty(node) && view.wanted.nodes[&node].replaced => {
                 "it is replaced, and the cluster removes it".to_owned()
             }
@@ -156,6 +167,10 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
         let text =
             format!("the disk of {node} is almost full, and partitions that need the node refuse new invocations");
         return Some(Problem::new(Severity::Bad, about, text).with_action("free space or enlarge the disk"));
+    }
+    if let Some(peer) = view.reports.get(&node).and_then(|report| report.status.cut_off_from()) {
+        let text = format!("the link between {peer} and {node} has broken: other nodes lead instead of {node}");
+        return Some(Problem::new(Severity::Warning, about, text).with_action("check the network between them"));
     }
     if let Some(delay) = view.disk_delay_ms(node) {
         let led = view.led_by(node).count();
@@ -280,6 +295,26 @@ fn few_nodes(view: &ClusterView) -> Option<Problem> {
     let alone = if votes == Some(1) { "; a partition with a single voter stops while that node is down" } else { "" };
     let text = format!("{nodes} active of the {factor} that `replication_factor` requires{alone}");
     Some(Problem::new(Severity::Warning, Vec::new(), text))
+}
+
+/// Reports each zone without which some partitions would lack a quorum. A cluster in one zone is assumed to be intentional.
+fn essential_zones(view: &ClusterView) -> Vec<Problem> {
+    let nodes = view.wanted.nodes.values().filter(|row| row.state() != NodeState::Removed);
+    let zones: BTreeSet<&str> = nodes.map(NodeRow::zone).collect();
+    if zones.len() < 2 {
+        return Vec::new();
+    }
+    let problems = zones.into_iter().filter_map(|zone| {
+        let is_inside = |voter: &&ReplicaId| view.wanted.nodes.get(&voter.node).is_some_and(|row| row.zone() == zone);
+        let needs_zone = |group: &GroupSeen| group.voters.iter().filter(is_inside).count() * 2 >= group.voters.len();
+        let stopped = view.partitions().into_iter().filter(|partition| view.group(*partition).is_some_and(needs_zone));
+        let about: Vec<_> = stopped.map(|partition| partition.to_string()).collect();
+        let place = if zone.is_empty() { "the nodes without a zone".to_owned() } else { format!("zone `{zone}`") };
+        let cause = format!("the loss of {place} would stop {}", short(&about));
+        let action = "run nodes in three zones, with a `replication_factor` of at least 3";
+        (!about.is_empty()).then(|| Problem::new(Severity::Note, about, cause).with_action(action))
+    });
+    problems.collect()
 }
 
 /// Reports nodes that hold back the feature level.

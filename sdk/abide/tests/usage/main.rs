@@ -6,6 +6,7 @@
 mod backlogs;
 mod batches;
 mod blocking_steps;
+mod broken_links;
 mod callers;
 mod change_table;
 mod changed_entries;
@@ -45,6 +46,7 @@ mod sagas;
 mod schedules;
 mod serde_attributes;
 mod shared_entries;
+mod silent_steps;
 mod steps;
 mod timers;
 mod transactions;

@@ -1,8 +1,23 @@
-//! Reports the attempts and turns to which a deployment sends nothing.
+//! Reports native steps without progress, and the attempts and turns to which a deployment sends nothing.
 
 use abide_api::{ProblemKind, ProblemRow, Severity, Time};
+use abide_host::containment::SilentStep;
 use abide_model::id::Millis;
 use abide_remote::SilentHandler;
+
+/// Returns this node's reports, one for each handler.
+pub(super) fn own(steps: Vec<SilentStep>, deployments: Vec<SilentHandler>, now: Millis) -> Vec<SilentHandler> {
+    let native = steps.into_iter().map(|step| SilentHandler {
+        service: step.service,
+        handler: step.handler,
+        requests: 1,
+        invocation: step.invocation.to_string(),
+        silent_ms: now.0.saturating_sub(step.since.0),
+        hint: String::new(),
+        step: Some(step.name),
+    });
+    SilentHandler::merge_all(native.chain(deployments))
+}
 
 /// Returns one row for each handler in the reports of all nodes.
 pub(super) fn rows(reports: impl Iterator<Item = SilentHandler>, now: Time) -> Vec<ProblemRow> {
@@ -10,17 +25,24 @@ pub(super) fn rows(reports: impl Iterator<Item = SilentHandler>, now: Time) -> V
 }
 
 fn row(report: SilentHandler, Time(now): Time) -> ProblemRow {
-    let SilentHandler { service, handler, requests, invocation, silent_ms, hint } = report;
+    let SilentHandler { service, handler, requests, invocation, silent_ms, hint, step } = report;
+    let describe = format!("`abide inv describe {invocation}`");
+    let cause = match &step {
+        Some(step) => format!("step `{step}` has run for over a minute without a result or a timeout"),
+        None => format!("the deployment has sent nothing within the inactivity timeout: {hint}"),
+    };
+    let action = match step {
+        Some(_) => format!("check what it waits for, and {describe}; use `cx.timeout` if steps take this long"),
+        None => format!("check the process and {describe}; raise the timeout if steps take this long"),
+    };
     ProblemRow {
         kind: ProblemKind::Silent,
         severity: Severity::Warning,
         name: format!("{service}/{handler}"),
-        cause: format!("the deployment has sent nothing within the inactivity timeout: {hint}"),
+        cause,
         count: requests,
         since: Some(Time(Millis(now.0.saturating_sub(silent_ms)))),
-        action: Some(format!(
-            "check the process and `abide inv describe {invocation}`; raise the timeout if steps take this long"
-        )),
+        action: Some(action),
         // A turn stays pending during its first attempt.
         filter: Some(format!("status=pending,running service={service} handler={handler}")),
         service: Some(service),

@@ -305,3 +305,29 @@ async fn access_rules_that_do_not_hold_everywhere_are_problems() {
     assert!(text[0].starts_with("warning: a proxy forwards requests to n3"), "{text:?}");
     assert!(text[1].starts_with("note: `require` or `authorize` differs between n1 and n2"), "{text:?}");
 }
+
+#[tokio::test]
+async fn zone_with_a_majority_of_voters_is_named() {
+    let fake = three();
+    let move_to_first_zone = |node| {
+        fake.want(|wanted| wanted.nodes.get_mut(&NodeId(node)).unwrap().info.as_mut().unwrap().zone = "z1".into());
+    };
+    move_to_first_zone(2);
+    let problems = fake.get("/cluster").await["problems"].take();
+    assert_eq!(problems.as_array().unwrap().len(), 1, "{problems}");
+    assert!(problems[0]["text"].as_str().unwrap().contains("the loss of zone `z1` would stop p0"), "{problems}");
+    move_to_first_zone(3);
+    assert_eq!(fake.get("/cluster").await["problems"], json!([]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_behind_a_broken_link_needs_no_replacement() {
+    use abide_engine::cluster::wire::{LinkReport, LinkStatus};
+
+    let fake = three();
+    tokio::time::advance(std::time::Duration::from_secs(5)).await;
+    let heard = vec![LinkStatus { node: 2, ..LinkStatus::default() }];
+    fake.report(3, |status| status.links = Some(LinkReport { heard: heard.clone(), ..LinkReport::default() }));
+    let texts = texts(&fake.get("/cluster").await).join("\n");
+    assert!(texts.contains("n3 reaches it") && !texts.contains("replace"), "{texts}");
+}

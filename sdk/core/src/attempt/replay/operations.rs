@@ -277,6 +277,10 @@ impl Operations {
         self.ops.values_mut().filter_map(|op| op.waker.take()).for_each(Waker::wake);
     }
 
+    pub(super) fn has_pending_timeout(&self) -> bool {
+        self.ops.values().any(|op| op.kind == OpKind::Timeout && op.result.is_none())
+    }
+
     /// Returns the notifications that the code waits for, if any.
     pub(super) fn awaiting(&self) -> Option<Awaiting> {
         let mut awaiting = Awaiting { signals: vec![SIGNAL_CANCEL], ..Awaiting::default() };

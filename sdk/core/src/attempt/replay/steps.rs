@@ -122,6 +122,10 @@ impl Replay {
         OpenSteps::of(self.steps.running.values().map(|name| &**name))
     }
 
+    pub(in crate::attempt) fn steps_without_timeout(&self) -> Option<OpenSteps> {
+        self.open_steps().filter(|_| !self.ops.has_pending_timeout())
+    }
+
     pub(in crate::attempt) fn wind_down(&mut self, urgency: Urgency) {
         self.steps.urgency = Some(urgency);
     }
