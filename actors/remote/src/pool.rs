@@ -1,8 +1,12 @@
 //! Shares the HTTP/2 connections to one deployment.
 //!
 //! There are several, because attempts on one connection share its window and fail with it. A connection enters the
-//! pool before its handshake, so a burst of attempts opens only one per [`STREAMS_MAX`]. Each thread has its own
-//! connections, because their tasks run on the thread that opened them.
+//! pool before its handshake, so a burst of attempts shares the handshakes. Each thread has its own connections,
+//! because their tasks run on the thread that opened them.
+//!
+//! A TCP balancer gives each connection to one replica, so concurrent attempts spread over [`SPREAD_CONNECTIONS`]. At a
+//! high rate they fill each connection instead, because they then share its system calls. [`REQUESTS_MAX`] soon moves
+//! such traffic to the next replica.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,6 +22,11 @@ use crate::http2::Http2Link;
 const STREAMS_MAX: usize = 64;
 /// Maximum requests over a connection's lifetime. hypercorn 0.18 closes it after 1,000 without answering the open ones.
 const REQUESTS_MAX: usize = 900;
+/// Connections that a thread opens before its attempts share one.
+const SPREAD_CONNECTIONS: usize = 8;
+/// Requests to a deployment within one [`RATE_WINDOW`] from which its rate counts as high.
+const HIGH_RATE_REQUESTS: usize = 500;
+const RATE_WINDOW: Duration = Duration::from_secs(1);
 /// An idle connection is dropped after this time, because hypercorn 0.18 silently closes it after 5 s.
 pub(crate) const IDLE_TIME: Duration = Duration::from_secs(4);
 
@@ -91,12 +100,37 @@ impl Drop for StreamPermit {
 }
 
 #[derive(Default)]
-pub(crate) struct Pool(Arc<Mutex<Vec<Arc<DeploymentConnection>>>>);
+struct RequestRate {
+    window_end: Option<Instant>,
+    requests: usize,
+    high_until: Option<Instant>,
+}
+
+impl RequestRate {
+    /// Counts a request, and returns whether the rate is high. A high rate lasts through the next window.
+    fn count(&mut self, now: Instant) -> bool {
+        if self.window_end.is_none_or(|end| now >= end) {
+            self.window_end = Some(now + RATE_WINDOW);
+            self.requests = 0;
+        }
+        self.requests += 1;
+        if self.requests >= HIGH_RATE_REQUESTS {
+            self.high_until = self.window_end.map(|end| end + RATE_WINDOW);
+        }
+        self.high_until.is_some_and(|end| now < end)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Pool {
+    connections: Arc<Mutex<Vec<Arc<DeploymentConnection>>>>,
+    rate: Mutex<RequestRate>,
+}
 
 impl Pool {
     /// Closes the permit's connection once it is idle, because no further attempt may come to do that.
     pub(crate) fn close_when_idle(&self, permit: &StreamPermit) {
-        let pool = Arc::clone(&self.0);
+        let pool = Arc::clone(&self.connections);
         let connection = Arc::downgrade(&permit.connection);
         tokio::spawn(async move {
             while connection.upgrade().is_some_and(|it| it.is_usable()) {
@@ -106,17 +140,21 @@ impl Pool {
         });
     }
 
-    /// Reserves a stream on the least busy connection. Open connections are preferred, or excluded if `fresh` is set.
+    /// Reserves a stream on the least busy connection, or on a new one. `fresh` excludes open connections.
     pub(crate) fn reserve(&self, fresh: bool) -> StreamPermit {
-        let mut pool = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_rate_high = self.rate.lock().unwrap_or_else(PoisonError::into_inner).count(Instant::now());
+        let mut pool = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
         pool.retain(|connection| connection.is_usable());
         let thread = thread::current().id();
         let own = pool.iter().filter(|it| it.thread == thread);
         // A new connection probably gets the limit of the previous one.
         let expected = own.clone().rev().find_map(|it| it.stream_limit()).unwrap_or(STREAMS_MAX);
         let capacity = |it: &DeploymentConnection| it.stream_limit().unwrap_or(expected).min(STREAMS_MAX);
+        let may_share = is_rate_high || own.clone().count() >= SPREAD_CONNECTIONS;
         let free = own.filter(|it| it.streams() < capacity(it) && (!fresh || it.is_opening()));
-        let found = free.min_by_key(|it| (it.is_opening(), it.streams())).cloned();
+        // Only a high rate prefers open connections, because a burst would otherwise fill the first one.
+        let least_busy = free.min_by_key(|it| (is_rate_high && it.is_opening(), it.streams()));
+        let found = least_busy.filter(|it| may_share || it.streams() == 0).cloned();
         let connection = found.unwrap_or_else(|| {
             let connection = Arc::new(DeploymentConnection {
                 thread,
@@ -138,6 +176,24 @@ impl Pool {
 mod tests {
     use super::*;
 
+    fn pool_at_high_rate() -> Pool {
+        let pool = Pool::default();
+        for _ in 0..HIGH_RATE_REQUESTS {
+            drop(pool.reserve(false));
+        }
+        pool
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn attempts_share_a_connection_only_while_the_rate_is_high() {
+        let pool = pool_at_high_rate();
+        let first = pool.reserve(false);
+        for is_shared in [true, true, false] {
+            assert_eq!(Arc::ptr_eq(&pool.reserve(false).connection, &first.connection), is_shared);
+            tokio::time::advance(RATE_WINDOW).await;
+        }
+    }
+
     #[test]
     fn connection_of_another_thread_is_not_shared() {
         let pool = Pool::default();
@@ -145,10 +201,10 @@ mod tests {
         assert!(!Arc::ptr_eq(&pool.reserve(false).connection, &elsewhere.connection));
     }
 
-    #[test]
-    fn connection_is_shared_while_opening_but_not_after_failure_or_http1() {
+    #[tokio::test(start_paused = true)]
+    async fn connection_is_shared_while_opening_but_not_after_failure_or_http1() {
         for outcome in [Negotiated::Http1, Negotiated::Failed("refused".into())] {
-            let pool = Pool::default();
+            let pool = pool_at_high_rate();
             let first = pool.reserve(false);
             let resend = pool.reserve(true);
             assert!(first.connection().set(outcome).is_ok());

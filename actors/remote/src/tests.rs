@@ -200,15 +200,17 @@ async fn missing_response_headers_end_the_request_then_abort() {
 }
 
 #[tokio::test]
-async fn burst_opens_one_connection_per_64_attempts() {
-    let mut deployment = MockDeployment::start(Defaults::default()).await;
-    let attempts: Vec<_> = (0..400).map(|_| deployment.attempt(&[])).collect();
-    for _ in &attempts {
-        deployment.request().await.respond(std::iter::empty());
-    }
-    assert_eq!(deployment.connections.load(Ordering::Relaxed), 7);
-    for attempt in attempts {
-        assert_eq!(finish(attempt).await, Ok(1));
+async fn burst_spreads_over_eight_connections_of_up_to_64_attempts() {
+    for (burst, connections) in [(3, 3), (30, 8), (600, 10)] {
+        let mut deployment = MockDeployment::start(Defaults::default()).await;
+        let attempts: Vec<_> = (0..burst).map(|_| deployment.attempt(&[])).collect();
+        for _ in &attempts {
+            deployment.request().await.respond(std::iter::empty());
+        }
+        assert_eq!(deployment.connections.load(Ordering::Relaxed), connections);
+        for attempt in attempts {
+            assert_eq!(finish(attempt).await, Ok(1));
+        }
     }
 }
 
