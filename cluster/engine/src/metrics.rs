@@ -27,6 +27,7 @@ pub use driver::{Completions, DriverMetrics};
 pub(crate) use flows::FlowTimes;
 pub use inventory::{INVENTORY, MetricDoc, MetricKind, inventory_table};
 pub use listener::{HandlerMetrics, InFlight, ListenerMetrics, Rejection, Rejections, UNKNOWN};
+pub use process::count_dropped_log_line;
 pub use subscription::SubscriptionMetrics;
 
 /// Bounds of the batch size histograms, in commands.

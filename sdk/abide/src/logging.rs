@@ -4,8 +4,10 @@
 mod console;
 mod escape;
 mod ids;
+mod output;
 
 use std::io::{IsTerminal as _, stderr};
+use std::time::Duration;
 
 use abide_node::LOG_SPAN_TARGET;
 use abide_node::config::LineFormat;
@@ -16,10 +18,14 @@ use tracing_subscriber::{Registry, fmt, reload};
 pub(crate) use console::Console;
 use escape::EscapedFields;
 use ids::IdFormatter;
+use output::LogWriter;
+pub(crate) use output::flush;
 
 /// The environment variable with the log filter, for example `info` or `warn,abide_peer=debug`.
 const VARIABLE: &str = "RUST_LOG";
 const DEFAULT: LevelFilter = LevelFilter::WARN;
+/// Longest time for which the end of `serve` waits for the reader of standard error.
+const FLUSH_TIME_MAX: Duration = Duration::from_secs(2);
 /// Logs what a stopping node waits for. Without that line, an operator sees a hang and cuts off the steps.
 const STOP_TARGET: &str = "abide_engine::engine::stopping";
 /// Dependencies whose level is capped under `debug` and `trace`, because their details are irrelevant to the node.
@@ -49,7 +55,7 @@ impl Logging {
     pub(crate) fn init(node: Targets, format: LineFormat) -> Self {
         let (filter, handle) = reload::Layer::new(without_invocation_span(&node));
         let colour = stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        let layer = fmt::layer().with_writer(stderr);
+        let layer = fmt::layer().with_writer(|| LogWriter);
         let layer = match format {
             LineFormat::Text => {
                 let layer = layer.with_ansi(colour).fmt_fields(EscapedFields);
@@ -60,6 +66,9 @@ impl Logging {
             }
         };
         let handle = tracing_subscriber::registry().with(filter).with(layer).try_init().ok().map(|()| handle);
+        if handle.is_some() {
+            output::start_queue();
+        }
         match format {
             LineFormat::Text if handle.is_some() => console::escape_panics(),
             // A program with its own subscriber decides how its output looks.
@@ -86,6 +95,12 @@ impl Logging {
             // This fails only if the subscriber is gone, and then the filter no longer matters.
             let _ = handle.reload(without_invocation_span(self.cluster.as_ref().unwrap_or(&self.node)));
         }
+    }
+}
+
+impl Drop for Logging {
+    fn drop(&mut self) {
+        flush(FLUSH_TIME_MAX);
     }
 }
 

@@ -47,7 +47,7 @@ impl Server {
     /// # Errors
     /// Fails if the system refuses a thread or a socket.
     pub fn quarantine_crashes() -> std::io::Result<()> {
-        quarantine_crashes()
+        quarantine_crashes(logging::flush)
     }
 
     /// Returns a builder without handlers.
@@ -264,7 +264,7 @@ impl ServerBuilder {
 
     fn run(self, config: &Config, flags: &[OsString], mut logging: Logging) -> ExitCode {
         let console = Console(config.log().format);
-        let mut supervisor = match quarantine_crashes().and_then(|()| Supervisor::listen(config)) {
+        let mut supervisor = match quarantine_crashes(logging::flush).and_then(|()| Supervisor::listen(config)) {
             Ok(supervisor) => supervisor,
             Err(error) => {
                 console.error(format!("cannot install signal handlers: {error}"));

@@ -1,13 +1,19 @@
-//! Process metrics, read from `/proc/self` at each scrape. They exist only on Linux.
+//! Process metrics. The gauges are read from `/proc/self` at each scrape, and exist only on Linux.
 
 use std::fs;
 
-use metrics::gauge;
+use metrics::{counter, gauge};
 
 /// Clock ticks per second of `/proc/self/stat`: a constant of the Linux interface (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
+const DROPPED_LOG_LINES: &str = "abide_log_lines_dropped_total";
+
+pub fn count_dropped_log_line() {
+    counter!(DROPPED_LOG_LINES).increment(1);
+}
 
 pub(super) fn observe() {
+    counter!(DROPPED_LOG_LINES).increment(0);
     if let Some(bytes) = fs::read_to_string("/proc/self/status").ok().as_deref().and_then(resident_bytes) {
         gauge!("abide_process_resident_bytes").set(bytes);
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use abide_engine::engine::Engine;
 use abide_engine::health::{Health, Phase};
-use abide_fatal::{DeathKind, Deaths};
+use abide_fatal::{DELAY_MS_MAX, DeathKind, Deaths};
 use abide_host::containment::{Containment, Verdict};
 use tokio::runtime::Handle;
 
@@ -21,6 +21,13 @@ use super::crashes;
 const STATUS_TIME: Duration = Duration::from_millis(300);
 /// Time for the responses in flight to leave.
 const RESPONSE_TIME: Duration = Duration::from_millis(50);
+/// Longest wait for queued log lines.
+const FLUSH_TIME: Duration = Duration::from_millis(DELAY_MS_MAX as u64);
+/// The same after a faulty instruction, when the process must not continue for long.
+const FAULT_FLUSH_TIME: Duration = Duration::from_millis(50);
+
+/// Waits up to the given time for queued log lines, without allocating. Returns whether they were written.
+type FlushLog = fn(Duration) -> bool;
 
 static WITNESSES: Mutex<Vec<Weak<Witness>>> = Mutex::new(Vec::new());
 
@@ -67,8 +74,8 @@ fn witnesses() -> MutexGuard<'static, Vec<Weak<Witness>>> {
 }
 
 /// Makes all nodes of this process quarantine a handler that ends it. The signal handlers are process-wide and stay
-/// installed. A second call does nothing.
-pub fn quarantine_crashes() -> io::Result<()> {
+/// installed. A second call does nothing. `flush_log` runs before the process ends.
+pub fn quarantine_crashes(flush_log: FlushLog) -> io::Result<()> {
     let Some(deaths) = Deaths::intercept()? else { return Ok(()) };
     let deaths = Arc::new(deaths);
     let releaser = Arc::clone(&deaths);
@@ -77,13 +84,14 @@ pub fn quarantine_crashes() -> io::Result<()> {
     thread().spawn(move || {
         if let Ok(witness) = guilty.recv() {
             witness.report();
+            flush_log(FLUSH_TIME);
             releaser.release();
         }
     })?;
-    thread().spawn(move || record(&deaths, &reporter)).map(drop)
+    thread().spawn(move || record(&deaths, &reporter, flush_log)).map(drop)
 }
 
-fn record(deaths: &Deaths, reporter: &SyncSender<Arc<Witness>>) {
+fn record(deaths: &Deaths, reporter: &SyncSender<Arc<Witness>>, flush_log: FlushLog) {
     let mut is_reporting = false;
     while let Ok(death) = deaths.wait() {
         // Once one call has taken all memory, innocent ones fail too.
@@ -95,6 +103,7 @@ fn record(deaths: &Deaths, reporter: &SyncSender<Arc<Witness>>) {
         is_reporting =
             death.kind != DeathKind::Fault && guilty.is_some_and(|witness| reporter.try_send(witness).is_ok());
         if !is_reporting {
+            flush_log(if death.kind == DeathKind::Fault { FAULT_FLUSH_TIME } else { FLUSH_TIME });
             deaths.release();
         }
     }

@@ -2,7 +2,7 @@
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Display;
-use std::io::{Write as _, stderr, stdout};
+use std::io::{Write as _, stdout};
 use std::panic::PanicHookInfo;
 
 use abide_node::LogIds;
@@ -12,6 +12,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 
 use super::escape::{Escaped, needs_escape};
+use super::output::{READER_WAIT, flush, write_line};
 
 /// Prints in the format of the log, and ignores a closed pipe.
 #[derive(Clone, Copy)]
@@ -20,6 +21,8 @@ pub(crate) struct Console(pub(crate) LineFormat);
 impl Console {
     /// Prints to standard output.
     pub(crate) fn print(self, message: &str) {
+        // A terminal shows both streams, so earlier log lines go first.
+        flush(READER_WAIT);
         let _ = match self.0 {
             LineFormat::Text => writeln!(stdout(), "{message}"),
             LineFormat::Json => stdout().write_all(&json_line("INFO", json!({ "message": message }))),
@@ -28,15 +31,15 @@ impl Console {
 
     /// Prints to standard error.
     pub(crate) fn error(self, error: impl Display) {
-        let _ = match self.0 {
-            LineFormat::Text => writeln!(stderr(), "error: {error}"),
-            LineFormat::Json => stderr().write_all(&json_line("ERROR", json!({ "message": error.to_string() }))),
-        };
+        match self.0 {
+            LineFormat::Text => write_line(format!("error: {error}\n").as_bytes()),
+            LineFormat::Json => write_line(&json_line("ERROR", json!({ "message": error.to_string() }))),
+        }
     }
 }
 
 /// Prints a panic whose message has control characters on one line, because a handler's panic can quote a caller's
-/// input.
+/// input. So does a panic while standard error is not read, because the default hook would block.
 ///
 /// Does nothing if the program has its own hook, because that one must receive every panic.
 pub(super) fn escape_panics() {
@@ -46,9 +49,10 @@ pub(super) fn escape_panics() {
         return std::panic::set_hook(previous);
     }
     std::panic::set_hook(Box::new(move |panic| {
-        let Some(message) = panic.payload_as_str().filter(|message| message.contains(needs_escape)) else {
+        let message = panic.payload_as_str().unwrap_or("no message");
+        if !message.contains(needs_escape) && flush(READER_WAIT) {
             return previous(panic);
-        };
+        }
         let thread = std::thread::current();
         let place = panic.location().map(ToString::to_string).unwrap_or_default();
         let name = thread.name().unwrap_or("<unnamed>");
@@ -57,7 +61,7 @@ pub(super) fn escape_panics() {
         if backtrace.status() == BacktraceStatus::Captured {
             text += &backtrace.to_string();
         }
-        let _ = stderr().write_all(text.as_bytes());
+        write_line(text.as_bytes());
     }));
 }
 
@@ -76,7 +80,7 @@ pub(super) fn print_panics_as_json() {
         if backtrace.status() == BacktraceStatus::Captured {
             fields["backtrace"] = backtrace.to_string().into();
         }
-        let _ = stderr().write_all(&json_line("ERROR", fields));
+        write_line(&json_line("ERROR", fields));
     }));
 }
 

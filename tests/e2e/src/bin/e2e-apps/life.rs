@@ -172,6 +172,17 @@ impl Diary {
         cx.headers().iter().find(|header| header.key == "traceparent").map(|header| header.value.clone())
     }
 
+    /// Logs 500 numbered lines of 1 kB and panics, in a thread that then ends the process by `exit` or `abort`.
+    fn quit(&self, _cx: &mut Turn, ending: String) {
+        std::thread::spawn(move || {
+            for number in 0..500 {
+                tracing::warn!("farewell {number:01000}");
+            }
+            let _ = std::panic::catch_unwind(|| panic!("last words"));
+            if ending == "abort" { std::process::abort() } else { std::process::exit(3) }
+        });
+    }
+
     fn remind(&self, cx: &mut Turn) {
         cx.object::<Job>("reminded").finish().send_after(Duration::from_secs(1));
     }
