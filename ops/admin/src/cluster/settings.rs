@@ -1,8 +1,9 @@
 //! Cluster settings, which apply to all nodes and change without a restart.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use abide_api::{SettingBody, Settings};
+use abide_api::{SettingBody, Settings, span};
 use abide_model::command::{MetaAction, SetSetting};
 use abide_model::setting::{
     REPLACE_AFTER, SETTINGS, SNAPSHOT_INTERVAL, SNAPSHOT_RETENTION, SNAPSHOT_WINDOW, Setting, snapshot_retention_ms,
@@ -59,7 +60,24 @@ fn stored_form(setting: &Setting, value: String) -> Result<String, String> {
     if durations.contains(setting) && value.contains(char::is_alphabetic) {
         return Ok(abide_api::input::duration(&value)?.as_millis().to_string());
     }
+    let deletes_backups = [SNAPSHOT_RETENTION, SNAPSHOT_WINDOW].contains(setting);
+    if let Some(ms) = value.parse().ok().filter(|ms| deletes_backups && suggests_other_unit(*ms)) {
+        let kept = span(Duration::from_millis(ms));
+        return Err(format!("`{ms}` means {kept}, so older backups would be deleted; write the unit, as in `7d`"));
+    }
     Ok(value)
+}
+
+/// Returns whether a number is hardly meant as milliseconds: it is a small count such as 30, or whole days in seconds.
+fn suggests_other_unit(number: u64) -> bool {
+    const SECOND_MS: u64 = 1_000;
+    const MINUTE_MS: u64 = 60_000;
+    const DAY_SECONDS: u64 = 86_400;
+    if number < MINUTE_MS {
+        !number.is_multiple_of(SECOND_MS)
+    } else {
+        number.is_multiple_of(DAY_SECONDS) && !number.is_multiple_of(MINUTE_MS)
+    }
 }
 
 async fn unset<H: ClusterControl>(State(control): State<H>, Path(name): Path<String>) -> Result<Response, AdminError> {
@@ -117,5 +135,20 @@ mod tests {
             assert_eq!(stored_form(&REPLACE_AFTER, text.into()).unwrap(), "600000");
         }
         assert!(stored_form(&SNAPSHOT_INTERVAL, "10M".into()).is_err());
+    }
+
+    #[test]
+    fn age_of_backups_in_days_or_seconds_without_a_unit_is_refused() {
+        for setting in [SNAPSHOT_WINDOW, SNAPSHOT_RETENTION] {
+            for text in ["7", "30", "3600", "86400", "604800", "2592000", "31536000"] {
+                let refusal = stored_form(&setting, text.into()).unwrap_err();
+                assert!(refusal.contains("write the unit"), "{refusal}");
+            }
+            for text in ["0", "5000", "90000", "3600000", "86400000", "2592000000", "123456789"] {
+                assert_eq!(stored_form(&setting, text.into()).unwrap(), text);
+            }
+        }
+        assert_eq!(stored_form(&SNAPSHOT_WINDOW, "30ms".into()).unwrap(), "30");
+        assert_eq!(stored_form(&SNAPSHOT_INTERVAL, "30".into()).unwrap(), "30");
     }
 }
