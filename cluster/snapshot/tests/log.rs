@@ -65,7 +65,7 @@ impl Backup {
 
     /// Returns the first and the last minute of each range.
     async fn ranges(&self) -> Vec<(u64, u64)> {
-        let ranges = self.repository.log_ranges(&self.repository.cuts().await.unwrap()).await.unwrap();
+        let ranges = self.repository.unexpired_ranges(&self.repository.cuts().await.unwrap()).await.unwrap();
         ranges.iter().map(|range| (range.from.0 / MINUTE_MS, range.until.0 / MINUTE_MS)).collect()
     }
 }
@@ -91,6 +91,19 @@ async fn log_older_than_its_age_leaves_the_store_with_its_erasures() {
 
     backup.run(3, Duration::ZERO).await;
     assert_eq!((backup.ranges().await, backup.count("/log/"), backup.count("/erasures/")), (vec![], 0, 0));
+}
+
+#[tokio::test]
+async fn range_with_expired_segments_begins_at_the_first_cut_that_has_its_log() {
+    let mut backup = Backup::start().await;
+    backup.run(5, Duration::from_hours(1)).await;
+    let segments = Vec::from_iter(backup.memory.keys().into_iter().filter(|key| key.contains("/0000000/")));
+    for (expired, first_minute) in [(0, 1), (2, 3), (5, 5)] {
+        for key in &segments[..expired] {
+            backup.memory.remove(key);
+        }
+        assert_eq!(backup.ranges().await, [(first_minute, 5)]);
+    }
 }
 
 #[tokio::test]

@@ -46,7 +46,7 @@ struct CheckedRanges {
 }
 
 /// # Errors
-/// Fails if the store returns an error, or if a verification finds a fault.
+/// Fails if the store returns an error, or if a verification finds a fault or no period.
 pub(crate) fn run(context: &CliContext, args: &Args) -> Result<(), CliError> {
     let ranges = wait_for(async {
         let store = open(&args.from).await?;
@@ -63,33 +63,47 @@ pub(crate) fn run(context: &CliContext, args: &Args) -> Result<(), CliError> {
         Ok(CheckedRanges { ranges })
     })?;
     context.output.result(&ranges, |style| describe(&ranges.ranges, style))?;
-    if ranges.ranges.iter().any(|range| range.fault.is_some()) {
-        let message = "the backup is damaged; each restorable period resumes at the next cut".to_owned();
-        return Err(CliError::Offline { message, code: "RS012" });
-    }
-    Ok(())
+    let message = if ranges.ranges.iter().any(|range| range.fault.is_some()) {
+        "the backup is damaged; each restorable period resumes at the next cut"
+    } else if args.verify && ranges.ranges.is_empty() {
+        "there is nothing to verify"
+    } else {
+        return Ok(());
+    };
+    Err(CliError::Offline { message: message.to_owned(), code: "RS012" })
 }
 
 async fn check(repository: &Repository, args: &Args) -> Result<Vec<CheckedRange>, CliError> {
     let cuts = repository.cuts().await?;
-    let mut ranges = Vec::new();
-    for range in repository.seen_at(now()).log_ranges(&cuts).await? {
-        let periods = match args.verify {
-            true => verify(repository, &cuts, range, &std::env::temp_dir()).await?,
-            false => vec![CheckedPeriod { from: range.from, until: range.until, fault: None }],
-        };
-        for CheckedPeriod { from, until, fault } in periods {
-            let cluster_id = repository.cluster().cluster_id.clone();
-            let is_verified = args.verify && fault.is_none();
-            ranges.push(CheckedRange { cluster_id, from: Time(from), until: Time(until), is_verified, fault });
+    let repository = &repository.seen_at(now());
+    let mut periods = Vec::new();
+    if args.verify {
+        let ranges = repository.log_ranges(&cuts).await?;
+        for range in &ranges {
+            periods.extend(verify(repository, &cuts, *range, &std::env::temp_dir()).await?);
         }
+        if ranges.last().map(|range| range.founded_at) != repository.logs().await?.pop_last()
+            && let Some(time) = repository.last_upload().await?
+        {
+            let fault = "a restore cannot use the newest log, because its start mark or its cuts are missing";
+            periods.push(CheckedPeriod { from: time, until: time, fault: Some(fault.to_owned()) });
+        }
+    } else {
+        let ranges = repository.unexpired_ranges(&cuts).await?;
+        periods.extend(ranges.iter().map(|range| CheckedPeriod { from: range.from, until: range.until, fault: None }));
     }
-    Ok(ranges)
+    let checked = |CheckedPeriod { from, until, fault }| {
+        let cluster_id = repository.cluster().cluster_id.clone();
+        let is_verified = args.verify && fault.is_none();
+        CheckedRange { cluster_id, from: Time(from), until: Time(until), is_verified, fault }
+    };
+    Ok(periods.into_iter().map(checked).collect())
 }
 
 fn describe(ranges: &[CheckedRange], style: &Style) -> String {
     if ranges.is_empty() {
-        return "The store has no continuous backup. Set `snapshot.window` to start one.\n".to_owned();
+        return "No period is restorable. Set `snapshot.window`, and let no rule expire the store's objects.\n"
+            .to_owned();
     }
     let row = |range: &CheckedRange| -> Vec<TableCell> {
         let check = if range.is_verified {

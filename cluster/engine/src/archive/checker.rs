@@ -23,6 +23,8 @@ const INTERVALS_PER_CHECK: u64 = 36;
 const CHECK_PERIOD_MAX: Duration = Duration::from_hours(24);
 /// The pause after listing the store, as a multiple of the listing's duration. Limits the cost with many partitions.
 const LISTING_PAUSE_FACTOR: u32 = 10;
+/// Time between two checks for the marks of the continuous log. Each costs one request.
+const MARK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Maximum restorable periods in a status report. `abide snapshot ranges` lists all.
 const REPORTED_RANGES_MAX: usize = 16;
@@ -75,12 +77,22 @@ impl Checker<'_> {
         self.findings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lists the store whenever any node has saved a snapshot.
+    /// Lists the store whenever any node has saved a snapshot, or the log has lost its marks.
     async fn track_whole_cut(&self) {
         let mut listed_for = Vec::new();
         let mut had_log = false;
+        let mut marks_checked_at = Instant::now();
         let mut backoff = StoreBackoff::default();
         loop {
+            if marks_checked_at.elapsed() >= MARK_CHECK_INTERVAL {
+                if self.has_lost_marks().await {
+                    tracing::error!(
+                        "the continuous backup has lost its start; remove any rule that expires its objects"
+                    );
+                    listed_for.clear();
+                }
+                marks_checked_at = Instant::now();
+            }
             let begun = Instant::now();
             let saved: Vec<_> = self.archive.groups().map(|id| self.archive.0.cluster.saved(id)).collect();
             let mut pause = INTERVAL;
@@ -101,13 +113,24 @@ impl Checker<'_> {
         }
     }
 
+    /// A lifecycle rule removes the mark of the log's start first, and a restore then ignores the whole log.
+    async fn has_lost_marks(&self) -> bool {
+        let cluster = &self.archive.0.cluster;
+        let has_range = cluster.backup().log_ranges.last().is_some_and(|range| range.is_open);
+        match (self.archive.0.repository.get(), cluster.log_name().filter(|_| has_range)) {
+            // The uploads report a store that fails.
+            (Some(repository), Some(founded_at)) => repository.gaps(founded_at).await.is_ok_and(|gaps| gaps.is_empty()),
+            _ => false,
+        }
+    }
+
     async fn list(&self) -> Result<(), SnapshotError> {
         let repository = self.archive.repository().await?;
         let cuts = repository.cuts().await?;
         let repository = repository.seen_at(clock::wall());
         self.findings().whole = cuts.whole().cloned();
         let cluster = &self.archive.0.cluster;
-        let ranges = if cluster.uploads_log() { repository.log_ranges(&cuts).await? } else { Vec::new() };
+        let ranges = if cluster.uploads_log() { repository.unexpired_ranges(&cuts).await? } else { Vec::new() };
         let status = |range: &LogRange| RangeStatus {
             from: range.from.0,
             until: range.until.0,

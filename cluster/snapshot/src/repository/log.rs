@@ -104,6 +104,16 @@ impl Repository {
         Ok(self.segments(founded_at, hour).await?.last().map(|name| name.time))
     }
 
+    /// Returns the time of the oldest segment of a log.
+    pub(super) async fn first_upload(&self, founded_at: u64) -> Result<Option<Millis>, SnapshotError> {
+        for hour in self.log_hours(founded_at, Millis(0)).await? {
+            if let Some(name) = self.segments(founded_at, hour).await?.first() {
+                return Ok(Some(name.time));
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns a clone whose [`Self::log_ends`] skips the segments that are dated after `now`. A clock that was ahead has
     /// named those, so they would hide the real end.
     #[must_use]

@@ -10,6 +10,8 @@ use crate::SnapshotError;
 
 /// The time within which all leaders begin a new log.
 const LOG_START_SPREAD: Duration = Duration::from_secs(30);
+/// The time after a cut within which a node uploads a segment. Even an idle cluster does, because a cut is an entry.
+const UPLOAD_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// A period that begins with a whole cut and has an unbroken log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +50,22 @@ impl Repository {
             all.extend(ranges);
         }
         Ok(all)
+    }
+
+    /// Returns [`Self::log_ranges`] without the cuts that precede all segments, as after a lifecycle rule.
+    pub async fn unexpired_ranges(&self, cuts: &CutIndex) -> Result<Vec<LogRange>, SnapshotError> {
+        let newest_cut_at = cuts.whole().map(|cut| cut.ended_at).unwrap_or_default();
+        let mut unexpired = Vec::new();
+        for range in self.log_ranges(cuts).await? {
+            let first_upload = self.first_upload(range.founded_at).await?.unwrap_or(newest_cut_at);
+            let earliest = range.from.max(first_upload - UPLOAD_DELAY_MAX);
+            let own = cuts.all_whole().iter().filter(|cut| cut.founded_at == range.founded_at);
+            let from = own.map(|cut| cut.ended_at).filter(|time| *time >= earliest).min();
+            if let Some(from) = from.filter(|from| range.is_open || *from < range.until) {
+                unexpired.push(LogRange { from, until: range.until.max(from), ..range });
+            }
+        }
+        Ok(unexpired)
     }
 
     /// Returns the numbers of the cuts on which a range begins. No earlier cut can stand in for those.

@@ -212,6 +212,44 @@ async fn compaction_during_an_outage_leaves_a_reported_gap() {
     assert_eq!(deposit(&process.start().ingress, "ada", 1000).await, 1111);
 }
 
+/// Returns the folder of the only log in the store.
+fn log_folder(place: &Path) -> PathBuf {
+    segments(place)[0].ancestors().nth(2).unwrap().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn verification_after_the_log_has_expired_fails() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let program = logging_vault(&place);
+    let process = program.start();
+    until_restorable(&process.admin).await;
+    process.kill();
+    let log = log_folder(folder.path());
+    for (expired, cause) in [(log.join("gaps"), "is damaged"), (log, "nothing to verify")] {
+        fs::remove_dir_all(expired).unwrap();
+        let (code, _, stderr) = offline(&["snapshot", "ranges", "--from", &place, "--verify"]);
+        assert!(code == 1 && stderr.contains(cause), "{code}: {stderr}");
+        assert_eq!(offline(&["snapshot", "ranges", "--from", &place]).0, 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expired_start_mark_ends_the_reported_range_before_the_next_cut_is_due() {
+    let folder = tempfile::tempdir().unwrap();
+    let program = logging_vault(&folder.path().display().to_string());
+    let process = program.start();
+    until_restorable(&process.admin).await;
+    let before = until_restorable(&process.admin).await;
+    fs::remove_dir_all(log_folder(folder.path()).join("gaps")).unwrap();
+    wait::within(Duration::from_mins(2), Duration::from_secs(1), "a new range begins", || async {
+        let ranges = until_restorable(&process.admin).await;
+        if ranges[0].from > before[0].from { Ok(()) } else { Err(ranges) }
+    })
+    .await;
+    assert!(process.said().contains("has lost its start"));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn emptied_store_gets_a_new_range() {
     let folder = tempfile::tempdir().unwrap();
