@@ -35,6 +35,12 @@ pub(crate) fn check(row: AppliedRow, manifest: &Manifest) -> Result<AppliedRow, 
     Err(SnapshotError::Damaged { object: manifest.id().to_string(), reason }.into())
 }
 
+/// Returns whether a snapshot is the copy of a folder whose replica had peers. They may have continued without it, so
+/// only its log time counts.
+pub(crate) fn may_lag(row: &AppliedRow, manifest: &Manifest) -> bool {
+    manifest.meta.cut == 0 && row.voters.len() + row.learners.len() > 1
+}
+
 /// Returns how many state versions and numbers of dead letters the restore with this `nonce` skips.
 pub(crate) fn numbers_skipped(nonce: u64) -> u64 {
     NUMBERS_SKIPPED_MIN + nonce % NUMBERS_SKIPPED_MIN

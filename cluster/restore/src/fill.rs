@@ -88,6 +88,8 @@ pub struct Restored {
     pub has_newer: bool,
     /// Whether the continuous log has later entries, although the order asked for the newest state.
     pub is_behind_log: bool,
+    /// Whether the state is the copy of one of several replicas, so that it may lack changes from before the copy.
+    pub may_lag: bool,
 }
 
 impl Report {
@@ -101,14 +103,13 @@ impl Report {
         self.gaps.iter().map(|gap| gap.unknown).sum()
     }
 
-    /// When the first and the last of the snapshots were made. After a replay, both are its end.
+    /// Returns the earliest and latest time through which a partition is complete. After a replay, both are its end.
     #[must_use]
     pub fn span(&self) -> (Millis, Millis) {
         if let Some(replayed) = &self.replayed {
             return (replayed.until, replayed.until);
         }
-        // The copy of a lagging folder was made long after its last change.
-        let time = |restored: &Restored| if restored.is_behind_log { restored.log_time } else { restored.created_at };
+        let time = |one: &Restored| if one.is_behind_log || one.may_lag { one.log_time } else { one.created_at };
         let times = || self.partitions.iter().map(time);
         (times().min().unwrap_or_default(), times().max().unwrap_or_default())
     }
@@ -351,6 +352,8 @@ impl From<&LoadedPartition> for Restored {
         let rows = manifest.rows();
         let bytes = manifest.raw_bytes();
         let SnapshotMeta { log_time, created_at, .. } = manifest.meta;
-        Self { id: *id, log_time, created_at, rows, bytes, passed: passed.clone(), has_newer, is_behind_log: false }
+        let may_lag = applied::may_lag(&loaded.applied, manifest);
+        let passed = passed.clone();
+        Self { id: *id, log_time, created_at, rows, bytes, passed, has_newer, is_behind_log: false, may_lag }
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use abide_model::access::without_session_key;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{
-    AccessPolicy, AccessTokens, AppliedRow, AuditBounds, AuditEntries, Cluster, Deployments, Holds, Nodes, Placements,
-    ScopeRules, Settings, Subscriptions, Table,
+    AccessPolicy, AccessTokens, Applied, AppliedRow, AuditBounds, AuditEntries, Cluster, Deployments, Holds, Nodes,
+    Placements, ScopeRules, Settings, Subscriptions, Table,
 };
 use abide_model::view::ReadError;
 use abide_snapshot::Repository;
@@ -218,7 +218,13 @@ async fn read(repository: &Repository, manifest: &abide_snapshot::Manifest) -> R
     };
     let mut parts = std::pin::pin!(repository.read(manifest));
     while let Some(part) = parts.try_next().await? {
-        saved.add(part);
+        let rows = Vec::from_iter(part);
+        if let Some((_, value)) = rows.iter().find(|(key, _)| is_in::<Applied>(key))
+            && applied::may_lag(&Applied::decode_value(value).map_err(error::rows(PartitionId::META))?, manifest)
+        {
+            saved.created_at = Some(manifest.meta.log_time);
+        }
+        saved.add(rows.into_iter());
     }
     Ok(saved)
 }

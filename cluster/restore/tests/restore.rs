@@ -155,6 +155,24 @@ impl Found {
 }
 
 #[tokio::test]
+async fn loss_after_the_copy_of_a_survivor_begins_at_its_log_time() {
+    let alone = AppliedRow { voters: vec![1], learners: Vec::new(), ..applied(70) };
+    let log_time = Millis(700);
+    let saved_at = Millis(70_000);
+    for (applied, cut, expected) in [(applied(70), 0, log_time), (applied(70), 1, saved_at), (alone, 0, saved_at)] {
+        let repository = repository().await;
+        for id in [P0, P1, PartitionId::META] {
+            let rows = [Ok::<_, std::convert::Infallible>(row::<Applied>(&(), &applied))];
+            repository.create(snapshot_meta(id, 70, cut, codec::features()), rows.into_iter()).await.unwrap();
+        }
+        let folder = tempfile::tempdir().unwrap();
+        let report = restore(&repository, &order(folder.path())).await.unwrap();
+        assert_eq!(report.span(), (expected, expected));
+        assert_eq!(report.meta_created_at, Some(expected));
+    }
+}
+
+#[tokio::test]
 async fn restored_folder_belongs_to_founding_node() {
     let repository = repository().await;
     let folder = tempfile::tempdir().unwrap();
@@ -166,7 +184,6 @@ async fn restored_folder_belongs_to_founding_node() {
     let data = folder.path().join("data");
     let report = restore(&repository, &order(&data)).await.unwrap();
     assert_eq!((report.from.as_str(), report.settings, report.gaps.len()), ("old", 1, 0));
-    assert_eq!(report.span(), (Millis(70_000), Millis(90_000)));
     let identity = DataDir::peek_identity(&data).unwrap().unwrap();
     assert_eq!((identity.cluster_id.as_str(), identity.node_id, identity.partitions), ("new", 1, 2));
     let mut found = Found::open(&data);

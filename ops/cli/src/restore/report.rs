@@ -16,7 +16,7 @@ use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean, date};
 use crate::transaction::{risk_warnings, risks_document};
 
-/// Snapshots further apart than this are reported as taken at different times.
+/// Snapshots further apart than this are reported as from different times.
 const APART: Duration = Duration::from_secs(5);
 /// A smaller distance between meta and the partitions is normal, because nodes upload independently.
 const META_DISTANCE_MIN: Duration = Duration::from_secs(10);
@@ -273,7 +273,9 @@ pub(super) fn describe(report: &Report, args: &Args, now: Millis, style: &Style)
     line(String::new());
     report.replayed.iter().flat_map(|replayed| describe_replay(replayed, args.as_of, style)).for_each(&mut line);
     let (first, last) = report.span();
-    let loss = if args.everything { "may be lost" } else { "are lost" };
+    // An idle partition has an old log time too, and has lost nothing.
+    let may_lag = report.partitions.iter().any(|restored| restored.may_lag);
+    let loss = if args.everything || may_lag { "may be lost" } else { "are lost" };
     line(format!("Changes after {} ({} ago) {loss}.", date(Time(first)), age(first)));
     if first.plus(Millis::of(POSTGRES_STEPS_KEPT)) < now {
         let text = "Restored flows may repeat steps of `cx.transact`, because Postgres keeps their results for 7 days \
@@ -300,7 +302,7 @@ pub(super) fn describe(report: &Report, args: &Args, now: Millis, style: &Style)
         line("All partitions are restored to the same point in time.".into());
     } else if apart > APART {
         let text = format!(
-            "The snapshots were taken at different times: the newest is from {} ({} later).",
+            "The restored states are from different times: the newest is from {} ({} later).",
             date(Time(last)),
             span(apart)
         );
@@ -398,6 +400,7 @@ mod tests {
             passed: Vec::new(),
             has_newer: partition.0 == 1,
             is_behind_log: false,
+            may_lag: false,
         }
     }
 
@@ -498,6 +501,8 @@ mod tests {
         assert!(describe(&without_meta, &args, now, &style).contains("tokens and audit log are lost"));
         let behind = Report { partitions: vec![Restored { is_behind_log: true, ..restored(1, 99) }], ..report.clone() };
         assert!(describe(&behind, &args, now, &style).contains("The continuous backup has later changes of p1,"));
+        let survivor = Report { partitions: vec![Restored { may_lag: true, ..restored(1, 99) }], ..report.clone() };
+        assert!(describe(&survivor, &args, now, &style).contains("00:00:00.089Z (19675d ago) may be lost."));
         let document = render(&report, now);
         assert_eq!((&document["loss_window_ms"], &document["messages"]["lost"]), (&json!(120_000), &json!(2)));
         assert!(
