@@ -2,6 +2,7 @@
 
 mod report;
 
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ use abide_model::hold::{COPY_ID_PREFIX, is_copy_id};
 use abide_model::id::{Millis, PartitionId};
 use abide_restore::{ErasureDecision, LogUse, ReplayOptions, RestoreOrder, UndoneErasures, open_cluster, restore};
 use abide_snapshot::Location;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 
 use crate::context::CliContext;
 use crate::error::CliError;
@@ -130,14 +133,34 @@ pub(crate) fn is_date(text: &str) -> bool {
     text.contains([':', '-', '/']) || text.parse::<u64>().is_ok_and(|number| number > 0)
 }
 
-/// Parses a date, or an age before now.
+/// Parses a date, or an age before now. A date without an offset is in UTC, with a warning if the local zone differs.
 pub(crate) fn time(text: &str) -> Result<Millis, String> {
     if is_date(text) {
-        return abide_api::input::time_or_utc(text).map_err(|error| format!("{error}, or a duration such as `2h`"));
+        let at = abide_api::input::time_or_utc(text).map_err(|error| format!("{error}, or a duration such as `2h`"))?;
+        let lacks_offset = abide_api::input::time(text).is_err();
+        if lacks_offset && let Some(local) = local_reading(at).filter(|local| *local != at) {
+            let [at, local] = [at, local].map(|time| date(Time(time)));
+            // There is nowhere to report a closed standard error.
+            let _ = writeln!(
+                io::stderr(),
+                "Warning: a date without an offset is in UTC, so this uses {at}. If you meant local time, pass {local}."
+            );
+        }
+        return Ok(at);
     }
-    let ago = abide_api::input::duration(text)
+    let ago = abide_api::input::duration(text.trim_end().trim_end_matches(" ago"))
         .map_err(|error| format!("{error}, or a date such as `2026-05-01T12:00:00Z`"))?;
     Ok(Millis(now().0.saturating_sub(Millis::of(ago))))
+}
+
+/// Returns the moment at which a local clock shows the date and time that `at` has in UTC.
+fn local_reading(at: Millis) -> Option<Millis> {
+    let variable = std::env::var("TZ");
+    let name = variable.as_deref().unwrap_or("/etc/localtime").trim_start_matches(':');
+    let named = TimeZone::get(name).or_else(|_| TimeZone::posix(name)).ok();
+    let zone = named.or_else(|| TimeZone::tzif(name, &std::fs::read(name).ok()?).ok())?;
+    let shown = TimeZone::UTC.to_datetime(Timestamp::from_millisecond(at.0.try_into().ok()?).ok()?);
+    zone.to_timestamp(shown).ok()?.as_millisecond().try_into().ok().map(Millis)
 }
 
 /// Restores a cluster into a data folder.
@@ -204,8 +227,10 @@ mod tests {
     #[test]
     fn as_of_accepts_dates_and_ages() {
         assert_eq!(time("2023-11-14T22:13:20Z"), Ok(Millis(1_700_000_000_000)));
-        let ago = time("2h").unwrap();
-        assert!(now().0 - ago.0 >= 7_200_000);
+        for age in ["2h", "1h 60m ago"] {
+            let ago = time(age).unwrap();
+            assert!(now().0 - ago.0 >= 7_200_000);
+        }
         assert!(time("yesterday").is_err());
     }
 }

@@ -27,6 +27,25 @@ fn statuses_become_exit_codes() {
 }
 
 #[test]
+fn as_of_without_an_offset_outside_of_utc_warns_with_both_readings() {
+    let folder = tempfile::tempdir().unwrap();
+    let stderr = |zone: &str, as_of: &str| {
+        let mut command = bare(&["cluster", "restore", "--from", ".", "--data", "data", "--as-of", as_of]);
+        CommandOutput::of(command.current_dir(folder.path()).env("TZ", zone)).err
+    };
+    for (zone, local) in [("EST5", "19:02"), (":Europe/Berlin", "12:02")] {
+        let warning =
+            format!("uses 2026-05-01T14:02:00.000Z. If you meant local time, pass 2026-05-01T{local}:00.000Z");
+        let text = stderr(zone, "2026-05-01 14:02");
+        assert!(text.contains(&warning), "{text}");
+    }
+    for (zone, as_of) in [("UTC", "2026-05-01 14:02"), ("EST5", "2026-05-01T14:02Z"), ("EST5", "5m ago")] {
+        let text = stderr(zone, as_of);
+        assert!(!text.contains("Warning") && !text.contains("invalid value"), "{text}");
+    }
+}
+
+#[test]
 fn errors_may_be_plain_text() {
     let fake = FakeServer::start(&[("PATCH /invocations/x/pause", 400, "Invalid URL: bad \u{1b}[31mid")]);
     let ran = fake.run(&["inv", "pause", "x"]);
