@@ -70,6 +70,12 @@ pub(super) fn run(context: &CliContext, args: &HistoryArgs) -> Result<(), CliErr
         if until < log.start() || since > now {
             return Err(log.refusal(if since > now { since } else { until }));
         }
+        if args.since.is_none() {
+            let start = date(abide_api::Time(since));
+            context.output.note(&format!(
+                "Downloading the whole log since {start}, which can take long. `--since 2h` reads only recent changes."
+            ));
+        }
         let selection = ObjectSelection { service, key: args.object.key.clone(), is_prefix: false };
         let bar = ProgressBar::new();
         let mut printer = HistoryPrinter {

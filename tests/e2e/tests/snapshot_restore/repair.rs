@@ -148,7 +148,7 @@ async fn history_across_a_restart_has_each_change_with_its_cause() {
     let (_, member) = offline(&program, &format!("history Member ada --json --since {joined}"));
     assert_eq!(summary(&member, "orders"), json!([["order", 5, [[5, null, 9]]], ["abide:edit", null, [[0, 7, 8]]]]));
     let (_, text) = offline(&program, &format!("history Member ada --until {joined}"));
-    assert!(text.lines().count() == 1 && text.contains(r#"email: (none) → "a\u{9b}@x""#), "{text}");
+    assert!(text.matches("inv_").count() == 1 && text.contains(r#"email: (none) → "a\u{9b}@x""#), "{text}");
     let (_, text) = offline(&program, &format!("entries Member ada orders --as-of {joined}"));
     assert_eq!(text, "KEY  VALUE\n0    7\n");
     let (code, text) = offline(&program, "get Account ada --as-of 2d");
@@ -374,6 +374,17 @@ async fn repair_overtakes_a_paused_turn_and_lists_a_begun_flow() {
         if shown == json!(["turn@x", 5, 7, ["joined"]]) { Ok(()) } else { Err(shown) }
     })
     .await;
+    node.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn history_of_the_whole_window_names_the_flag_that_shortens_it() {
+    let program = program("members");
+    let node = start(&program).await;
+    let cli = cli(&program, &node);
+    let since = moment().await;
+    assert!(cli.run("state history Member ada").stderr.contains("--since"));
+    assert!(!cli.run(&format!("state history Member ada --since {since}")).stderr.contains("--since"));
     node.stop();
 }
 
