@@ -30,9 +30,15 @@ has 'image: "abide:20261225"' full
 
 [ "$(pod_template --set replicas=3)" = "$(pod_template --set replicas=5)" ] || fail "a change of replicas restarts the pods"
 has 'abide-4.abide-peers:5122' plain --set replicas=5
+lacks CLUSTER__JOIN plain --set replicas=1,settings.snapshot.restore=if-empty
 for setting in settings.limits.flows=7 settings.cluster.join=other:5122; do
     [ "$(pod_template)" != "$(pod_template --set "$setting")" ] || fail "$setting does not restart the pods"
 done
+
+has 'topologyKey: topology.kubernetes.io/zone' plain
+has "metadata.labels['topology.kubernetes.io/zone']" plain
+lacks metadata.labels plain --set settings.cluster.zone=west
+lacks metadata.labels plain --set 'env[0].name=ABIDE_CLUSTER__ZONE,env[0].value=west'
 
 has 'resource: requests.cpu' plain
 lacks ABIDE_PARTITIONS plain

@@ -13,9 +13,12 @@
   "ADMIN__ALLOW_REMOTE" true
   "ADMIN__HOSTS" $hosts
   "PEER__ADDR" "0.0.0.0:5122"
-  "CLUSTER__JOIN" $join
   "DEPLOYMENTS__PRIVATE" true
 }}
+{{- /* `snapshot.restore` needs a node without `cluster.join`. */}}
+{{- if ne (len $join) 1 }}
+{{- $env = set $env "CLUSTER__JOIN" $join }}
+{{- end }}
 {{- if .Values.peerTlsSecret }}
 {{- $env = merge $env (dict "PEER__TLS" "require" "PEER__CERTS" "/certs") }}
 {{- else }}
