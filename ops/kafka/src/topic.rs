@@ -6,7 +6,7 @@ use std::time::Duration;
 use abide_engine::engine::{BrokerError, Brokers, SeekTarget};
 use abide_model::subscription::{ClientProperties, SourcePosition, SourceRow};
 use abide_remote::reach::Reach;
-use rdkafka::consumer::Consumer as _;
+use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 
@@ -15,6 +15,8 @@ use crate::settings::ReaderSettings;
 
 /// Time that Kafka has to answer a question.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Bytes of an offset's metadata that a broker refuses to store. Its default limit is 4,096, and the protocol's 32 KiB.
+const REFUSED_METADATA_BYTES: usize = 32_000;
 
 /// A client that reads no records. A question on the reader's connection would wait for its long poll.
 pub(crate) struct TopicProbe {
@@ -102,7 +104,31 @@ impl TopicProbe {
         }
         let asked = partition_list(&self.topic, partitions.iter().map(|partition| (*partition, Offset::Invalid)));
         let found = asked.and_then(|asked| client.committed_offsets(asked, REQUEST_TIMEOUT));
-        explained(&client, found.and_then(|found| offsets_in(&found, &self.topic, partitions)))
+        let offsets = explained(&client, found.and_then(|found| offsets_in(&found, &self.topic, partitions)))?;
+        // Kafka lists a group of its newer protocol, but describes it as dead, with or without members.
+        let is_undescribed = groups.groups().iter().any(|group| group.state() != "Empty");
+        if is_undescribed && self.has_members(&client, offsets.first().copied().flatten())? {
+            return Err(BrokerError::GroupInUse(group.to_owned()));
+        }
+        Ok(offsets)
+    }
+
+    /// Returns whether the group of `client` has members. `committed` is its offset in partition 0.
+    ///
+    /// The safe API of rdkafka cannot describe newer groups, so this sends a commit that must fail. A broker first
+    /// refuses a client outside a group with members, and only then the oversized metadata.
+    fn has_members(&self, client: &KafkaClient, committed: Option<u64>) -> Result<bool, BrokerError> {
+        let mut offsets = TopicPartitionList::new();
+        let mut entry = offsets.add_partition(&self.topic, 0);
+        entry.set_metadata(" ".repeat(REFUSED_METADATA_BYTES));
+        explained(client, entry.set_offset(Offset::Offset(committed.unwrap_or_default().cast_signed())))?;
+        let result = client.commit(&offsets, CommitMode::Sync);
+        match result.as_ref().err().and_then(KafkaError::rdkafka_error_code) {
+            Some(RDKafkaErrorCode::UnknownMemberId) => Ok(true),
+            // A subscription also works without the right to commit, and then cannot detect these members.
+            Some(RDKafkaErrorCode::OffsetMetadataTooLarge | RDKafkaErrorCode::GroupAuthorizationFailed) => Ok(false),
+            _ => explained(client, result).map(|()| false),
+        }
     }
 }
 
