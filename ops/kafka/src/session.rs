@@ -213,7 +213,8 @@ impl<'a> ReadSession<'a> {
     /// Creates a consumer that starts at the record before each position, so that [`SourceProgress::advance`] compares
     /// it. From that record on, librdkafka itself reports a truncated partition.
     fn connect(&mut self) -> Result<KafkaClient, ReadInterruption> {
-        let firsts = self.probe.bounds(&self.progress.partitions(), Offset::Beginning)?;
+        let partitions = self.progress.partitions();
+        let firsts = self.probe.bounds(&partitions, Offset::Beginning)?;
         let starts = self.progress.sources.iter_mut().zip(firsts).map(|((number, source), first)| {
             let next = source.row.position.offset;
             // A seek may have skipped the previous record because it is unreadable.
@@ -223,7 +224,8 @@ impl<'a> ReadSession<'a> {
             (*number, Offset::Offset(last.or(previous).filter(|offset| *offset >= first).unwrap_or(next).cast_signed()))
         });
         let group = self.settings.group.as_ref().unwrap_or(&self.reader.id);
-        let consumer: KafkaClient = client::create(self.settings.client.clone().set("group.id", group))?;
+        let mut config = self.settings.consumer_config(partitions.len());
+        let consumer: KafkaClient = client::create(config.set("group.id", group))?;
         topic::partition_list(&self.plan.subscription.topic, starts)
             .and_then(|starts| consumer.assign(&starts))
             .map_err(|error| consumer.context().explain(&error))?;

@@ -14,8 +14,15 @@ use rdkafka::error::KafkaError;
 const BACKLOG_DEFAULT: u64 = 4_096;
 /// The highest value of `abide.backlog`. A driver may read that many rows at once.
 const BACKLOG_MAX: u64 = 100_000;
-/// KiB of records that a reader fetches ahead.
+/// KiB of decompressed records at which a reader stops fetching ahead.
 const PREFETCH_KIB_MAX: &str = "16384";
+/// Compressed bytes in one response of a broker. librdkafka decompresses all of them, however full its queue is.
+const FETCH_BYTES_MAX: usize = 1 << 20;
+/// The smallest share of one partition in a response, in bytes. A busy partition gets only its share per round trip.
+const FETCH_SHARE_BYTES_MIN: usize = 64 << 10;
+/// Properties that replace these two sizes, because librdkafka refuses or slows down some combinations with them.
+const FETCH_SIZES: [&str; 5] =
+    ["fetch.max.bytes", "fetch.min.bytes", "fetch.message.max.bytes", "max.partition.fetch.bytes", "message.max.bytes"];
 /// The start of the environment variables that a secret may name. The node's other variables must not reach a broker.
 const VARIABLE_PREFIX: &str = "KAFKA_";
 const PORT_DEFAULT: u16 = 9092;
@@ -85,6 +92,15 @@ impl ReaderSettings {
         if settings.servers.is_empty() {
             return Err(BrokerError::Invalid("the properties need `bootstrap.servers`".to_owned()));
         }
+        let has_sasl =
+            settings.client.get("security.protocol").is_some_and(|name| name.to_lowercase().contains("sasl"));
+        let mechanism = settings.client.get("sasl.mechanism").or(settings.client.get("sasl.mechanisms"));
+        // librdkafka would wait for a token until each request times out.
+        if has_sasl && mechanism == Some("OAUTHBEARER") {
+            return Err(BrokerError::Invalid(
+                "`sasl.mechanism` OAUTHBEARER is not supported; use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".to_owned(),
+            ));
+        }
         if settings.client.get("ssl.ca.location").or(settings.client.get("ssl.ca.pem")).is_none() {
             // The built-in OpenSSL does not know where this system keeps its authorities.
             settings.client.set("ssl.ca.location", "probe");
@@ -96,6 +112,18 @@ impl ReaderSettings {
             }
             Err(_) => Err(BrokerError::Invalid("a property has an invalid value".to_owned())),
         }
+    }
+
+    /// Returns the configuration of a client that fetches this many `partitions`.
+    pub(crate) fn consumer_config(&self, partitions: usize) -> ClientConfig {
+        let mut config = self.client.clone();
+        if FETCH_SIZES.iter().all(|name| config.get(name).is_none()) {
+            // Without shares, the first partition would fill each response until it has no backlog.
+            let share = (FETCH_BYTES_MAX / partitions.max(1)).max(FETCH_SHARE_BYTES_MIN);
+            config.set("fetch.max.bytes", FETCH_BYTES_MAX.to_string());
+            config.set("max.partition.fetch.bytes", share.to_string());
+        }
+        config
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
@@ -223,6 +251,32 @@ mod tests {
         ] {
             let error = parse(name, value).err().unwrap().to_string();
             assert!(error.contains(name) && !error.contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn oauth_is_refused_by_name_where_sasl_is_used() {
+        for name in ["sasl.mechanism", "sasl.mechanisms"] {
+            let properties =
+                [("bootstrap.servers", "127.0.0.1:1"), ("security.protocol", "SASL_SSL"), (name, "OAUTHBEARER")];
+            let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let error = ReaderSettings::parse(&properties.into()).err().unwrap().to_string();
+            assert!(error.contains("OAUTHBEARER is not supported"), "{error}");
+            assert!(parse(name, "OAUTHBEARER").is_ok());
+        }
+    }
+
+    #[test]
+    fn partitions_share_a_small_response_unless_a_property_sets_a_size() {
+        let settings = parse("client.id", "shop").unwrap();
+        for (partitions, share) in [(1, "1048576"), (8, "131072"), (100, "65536")] {
+            let config = settings.consumer_config(partitions);
+            assert_eq!(config.get("fetch.max.bytes"), Some("1048576"));
+            assert_eq!(config.get("max.partition.fetch.bytes"), Some(share));
+        }
+        for name in FETCH_SIZES {
+            let settings = parse(name, "5000000").unwrap();
+            assert_eq!(settings.consumer_config(8).config_map(), settings.client.config_map());
         }
     }
 

@@ -190,9 +190,13 @@ impl SubscriptionSources {
         let sent = try_join_all(sent).await?;
         let service = handler.service().to_owned();
         let name = handler.name().to_owned();
+        let wanted = self.router.cluster().wanted();
+        let scopes = wanted.holds.holds.iter().map(|hold| &hold.scope);
+        let of_keys = scopes.filter(|scope| scope.service == service && !scope.key.is_empty());
+        let held_keys: Vec<_> = of_keys.map(|scope| scope.key.clone()).collect();
         self.reader
             .inspect(partition, move |view| {
-                let mut count = abide_inspect::due_invocations(view, &service, &name, limit)?;
+                let mut count = abide_inspect::due_invocations(view, &service, &name, &held_keys, limit)?;
                 for (home, last) in sent {
                     count +=
                         last.saturating_sub(view.get::<Sequences>(&(Direction::Taken, home))?.unwrap_or_default().last);

@@ -1,5 +1,7 @@
 //! The things that happen to topics and brokers.
 
+mod backlogs;
+
 use std::time::Duration;
 
 use e2e::wait::{self, PATIENCE};
@@ -24,6 +26,7 @@ async fn records_run_once_or_the_subscription_reports_why_not() {
     open_transaction_is_reported_and_read_whole(&kafka, &node).await;
     group_ahead_of_a_deleted_subscription_is_refused(&kafka, &node).await;
     group_without_an_offset_for_a_partition_needs_a_chosen_start(&kafka, &node).await;
+    group_of_the_newer_protocol_is_refused_while_it_has_members(&kafka, &node).await;
     bad_records_become_dead_letters(&kafka, &node).await;
     added_partitions_are_found(&kafka, &node).await;
     expired_records_stop_the_reading_until_a_seek(&kafka, &node, &process).await;
@@ -135,6 +138,32 @@ async fn group_without_an_offset_for_a_partition_needs_a_chosen_start(kafka: &Te
     let shared = node.cli().run(&format!("{create}/whole group.id=half"));
     assert!(shared.stderr.contains("give another `group.id`"), "{shared:?}");
     node.until_received(topic, 1..2).await;
+    node.cli().ok(&format!("subscriptions delete {id} --yes"));
+}
+
+async fn group_of_the_newer_protocol_is_refused_while_it_has_members(kafka: &TestKafka, node: &Subscriber) {
+    let topic = NumberTopic { name: "shared", keys: 1 };
+    kafka.create_topic(topic.name, 1).await;
+    topic.publish(&kafka.producer(&[]), 0..5);
+    let mut config = kafka.config();
+    config.set("group.id", "newer").set("group.protocol", "consumer").set("enable.auto.commit", "false");
+    let member: BaseConsumer = config.create().unwrap();
+    member.subscribe(&[topic.name]).unwrap();
+    wait::until("the member has the partition", || async {
+        member.poll(Duration::from_millis(100));
+        (member.assignment().unwrap().count() > 0).then_some(()).ok_or(())
+    })
+    .await;
+    let create = "subscriptions create kafka://main/shared service://Register/increment group.id=newer";
+    let refused = node.cli().run(create);
+    assert!(refused.stderr.contains("has members"), "{refused:?}");
+
+    let mut offsets = TopicPartitionList::new();
+    offsets.add_partition_offset(topic.name, 0, Offset::Offset(3)).unwrap();
+    member.commit(&offsets, CommitMode::Sync).unwrap();
+    drop(member);
+    let id = node.subscribe(topic, "group.id=newer");
+    node.until_received(topic, 3..5).await;
     node.cli().ok(&format!("subscriptions delete {id} --yes"));
 }
 
