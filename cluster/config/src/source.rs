@@ -61,9 +61,8 @@ pub(super) fn parse(
     // A program may have a variable such as `ABIDE_LOG` from before that section existed, and must still start.
     let is_released_section = |key: &str| is_section(key, &known) && !super::sections::Sections::NAMES.contains(&key);
     let is_safeguard = |key: &str| SAFEGUARDS.iter().any(|safeguard| levenshtein(key, safeguard) <= 2);
-    let is_setting = |Assignment { key, .. }: &Assignment| {
-        known.contains_key(key) || is_released_section(key) || is_safeguard(key)
-    };
+    let is_setting =
+        |Assignment { key, .. }: &Assignment| known.contains_key(key) || is_released_section(key) || is_safeguard(key);
     let (named, others): (Vec<_>, Vec<_>) = environment.settings.into_iter().partition(is_setting);
     if let Some(file) = flags.file.as_ref().or(environment.file.as_ref()) {
         for setting in read_file(file, home, &mut faults) {
