@@ -37,6 +37,8 @@ done
 
 has 'topologyKey: topology.kubernetes.io/zone' plain
 has "metadata.labels['topology.kubernetes.io/zone']" plain
+lacks metadata.labels plain --set zoneFromMachine=false
+lacks metadata.labels plain --set zoneFromMachine=null
 lacks metadata.labels plain --set settings.cluster.zone=west
 lacks metadata.labels plain --set 'env[0].name=ABIDE_CLUSTER__ZONE,env[0].value=west'
 

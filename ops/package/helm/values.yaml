@@ -68,6 +68,10 @@ stopWaitSeconds: 20
 # `auto` is true for a new release, and keeps the behaviour of an installed one. An existing cluster always keeps its partitions.
 sizeFromRequest: auto
 
+# Whether nodes take `cluster.zone` from their machines, which needs Kubernetes 1.35. Replicas then move until each partition spans the
+# zones, so a zone's only node needs room for all data. `auto` is true for a new release, and keeps the behaviour of an installed one.
+zoneFromMachine: auto
+
 resources:
   requests:
     cpu: 500m

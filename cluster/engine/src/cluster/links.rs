@@ -16,7 +16,7 @@ use abide_model::id::NodeId;
 use tokio::time::Instant;
 
 use super::wire::{LinkReport, LinkStatus, NodeStatus};
-use super::{Cluster, LastStatus};
+use super::{Cluster, LastStatus, SILENCE_MAX};
 
 /// Time for which a link must stay broken. After a crash or a restart, the nodes disagree for a shorter time.
 const BROKEN_TIME_MIN: Duration = Duration::from_secs(2);
@@ -129,7 +129,13 @@ impl Cluster {
         let hears_this_node = |status: &NodeStatus| status.links.is_none() || status.link_to(own).is_some();
         let is_linked = |node: NodeId| heard().any(|(peer, report)| *peer == node && hears_this_node(&report.status));
         let is_running = |node: NodeId| heard().any(|(_, report)| report.status.link_to(node).is_some());
-        let suspect = contacts.iter().copied().find(|node| *node < own && !is_linked(*node) && is_running(*node));
+        // A restarted node reports before its new address resolves everywhere. It needs no link until it leads.
+        let is_idle = |node: NodeId| {
+            let recent = peers.get(&node).filter(|report| report.silent(now) < SILENCE_MAX);
+            recent.is_some_and(|report| report.status.replicas.iter().all(|replica| !replica.leads))
+        };
+        let mut lower = contacts.iter().copied().filter(|node| *node < own);
+        let suspect = lower.find(|node| !is_linked(*node) && !is_idle(*node) && is_running(*node));
         let missed = peers.values().filter(|report| report.silent(now) >= OUTAGE_TIME_MIN).count();
 
         let mut history = self.0.links.history();

@@ -32,17 +32,29 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- include (print .Template.BasePath "/settings.yaml") (dict "Values" $values "Release" .Release "Template" .Template) | sha256sum }}
 {{- end }}
 
-{{/* Is not empty if the nodes take `processors` from their CPU request. */}}
-{{- define "abide.sizesFromRequest" -}}
-{{- $choice := toString .Values.sizeFromRequest }}
+{{/* Is not empty if the switch `value` is on. `auto` is on for a new release, and for one that has the `annotation`. */}}
+{{- define "abide.isOn" -}}
+{{- $choice := toString (index .root.Values .value) }}
 {{- if not (has $choice (list "auto" "true" "false" "<nil>")) }}
-{{- fail "sizeFromRequest must be auto, true or false" }}
-{{- else if hasKey (.Values.settings | default dict) "processors" }}
+{{- fail (print .value " must be auto, true or false") }}
 {{- else if eq $choice "auto" }}
-{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "abide.name" .) }}
-{{- if or (not $installed) (hasKey ($installed.metadata.annotations | default dict) "abide/size-from-request") }}true{{ end }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .root.Release.Namespace (include "abide.name" .root) }}
+{{- if or (not $installed) (hasKey ($installed.metadata.annotations | default dict) .annotation) }}true{{ end }}
 {{- else if eq $choice "true" }}true
 {{- end }}
+{{- end }}
+
+{{/* Is not empty if the nodes take `processors` from their CPU request. */}}
+{{- define "abide.sizesFromRequest" -}}
+{{- $isOn := include "abide.isOn" (dict "root" . "value" "sizeFromRequest" "annotation" "abide/size-from-request") }}
+{{- if not (hasKey (.Values.settings | default dict) "processors") }}{{ $isOn }}{{ end }}
+{{- end }}
+
+{{/* Is not empty if the nodes take `cluster.zone` from their machines. */}}
+{{- define "abide.zoneFromMachine" -}}
+{{- $isOn := include "abide.isOn" (dict "root" . "value" "zoneFromMachine" "annotation" "abide/zone-from-machine") }}
+{{- $variables := print (include (print .Template.BasePath "/settings.yaml") .) (toJson .Values.env) }}
+{{- if not (contains "ABIDE_CLUSTER__ZONE" $variables) }}{{ $isOn }}{{ end }}
 {{- end }}
 
 {{/* Adds the nested `settings` to the dictionary `env`, under the names of their variables. */}}

@@ -1,6 +1,6 @@
 {{- /* An upgrade with --reuse-values lacks newer values. */}}
 {{- $stopWait := hasKey .Values "stopWaitSeconds" | ternary .Values.stopWaitSeconds 20 | int }}
-{{- $variables := print (include (print .Template.BasePath "/settings.yaml") .) (toJson .Values.env) }}
+{{- $zoneFromMachine := include "abide.zoneFromMachine" . }}
 {{- $scheme := include "abide.scheme" . -}}
 {{- $sizesFromRequest := include "abide.sizesFromRequest" . -}}
 apiVersion: apps/v1
@@ -8,9 +8,13 @@ kind: StatefulSet
 metadata:
   name: {{ include "abide.name" . }}
   labels: {{- include "abide.labels" . | nindent 4 }}
-  {{- if $sizesFromRequest }}
-  annotations: { abide/size-from-request: "true" }
-  {{- end }}
+  annotations:
+    {{- if $sizesFromRequest }}
+    abide/size-from-request: "true"
+    {{- end }}
+    {{- if $zoneFromMachine }}
+    abide/zone-from-machine: "true"
+    {{- end }}
 spec:
   serviceName: {{ include "abide.peers" . }}
   replicas: {{ int .Values.replicas }}
@@ -77,7 +81,7 @@ spec:
                 fieldRef: { fieldPath: metadata.name }
             - name: ABIDE_PEER__ADVERTISE
               value: $(POD_NAME).{{ include "abide.peers" . }}:5122
-            {{- if not (contains "ABIDE_CLUSTER__ZONE" $variables) }}
+            {{- if $zoneFromMachine }}
             # Kubernetes copies this label from the pod's machine since 1.35. Without it, the zone is empty.
             - name: ABIDE_CLUSTER__ZONE
               valueFrom:

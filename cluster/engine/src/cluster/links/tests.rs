@@ -1,4 +1,5 @@
 use super::*;
+use crate::cluster::Unreached;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -52,6 +53,14 @@ async fn broken_link_makes_one_end_yield_until_it_has_recovered() {
     mesh.run(5, |_| Some(1)).await;
     assert_eq!(mesh.yielding(), [2]);
     mesh.run(6, |_| Some(1)).await;
+    assert!(mesh.yielding().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn unresolved_node_without_leaders_breaks_no_link() {
+    let mesh = Mesh::new();
+    mesh.0[1].not_reached(NodeId(1), Unreached { refusal: None, reason: "unknown host".into() });
+    mesh.run(8, |_| Some(1)).await;
     assert!(mesh.yielding().is_empty());
 }
 
