@@ -136,7 +136,8 @@ impl CutReason {
         }
     }
 
-    fn cause(self) -> &'static str {
+    #[must_use]
+    pub fn cause(self) -> &'static str {
         match self {
             Self::Stopped => "a stopping node ended its wait",
             Self::HandoverLost => "the previous leader lost its process, its connection or its replica",

@@ -40,9 +40,6 @@ const SECRETS: &[&str] = &[
     "postgres.url",
 ];
 
-/// Settings whose misspelled variables are refused. Ignoring them would leave the node open, or end a rollback for good.
-const SAFEGUARDS: [&str; 2] = ["auth.required", "upgrade.hold_level"];
-
 pub(super) fn parse(
     args: impl Iterator<Item = OsString>,
     env: impl Iterator<Item = (OsString, OsString)>,
@@ -60,7 +57,11 @@ pub(super) fn parse(
     let mut merged = BTreeMap::new();
     // A program may have a variable such as `ABIDE_LOG` from before that section existed, and must still start.
     let is_released_section = |key: &str| is_section(key, &known) && !super::sections::Sections::NAMES.contains(&key);
-    let is_safeguard = |key: &str| SAFEGUARDS.iter().any(|safeguard| levenshtein(key, safeguard) <= 2);
+    // Ignoring a misspelled safeguard would leave the node open, or end a rollback for good.
+    let is_safeguard = |key: &str| {
+        let is_near = |safeguard: &str| levenshtein(key, safeguard) <= 2;
+        is_near("auth.required") || is_near("upgrade.hold_level") || key.ends_with("hold_level")
+    };
     let is_setting =
         |Assignment { key, .. }: &Assignment| known.contains_key(key) || is_released_section(key) || is_safeguard(key);
     let (named, others): (Vec<_>, Vec<_>) = environment.settings.into_iter().partition(is_setting);
@@ -386,8 +387,13 @@ fn unknown(key: &str, known: &BTreeMap<String, Value>) -> String {
     }
     let short = SHORT.iter().map(|(short, _)| *short);
     let names = known.keys().map(String::as_str).chain(short);
-    let nearest = names.min_by_key(|candidate| levenshtein(key, candidate)).expect("there are settings");
-    if levenshtein(key, nearest) <= (key.len() / 3).max(2) {
+    let lacks_only_section =
+        |candidate: &str| candidate.strip_suffix(key).is_some_and(|section| section.ends_with('.'));
+    let distance = |candidate: &str| levenshtein(key, candidate);
+    let is_near = |candidate: &str| distance(candidate) <= (key.len() / 3).max(2);
+    let rank = |candidate: &&str| (!is_near(candidate), !lacks_only_section(candidate), distance(candidate));
+    let nearest = names.min_by_key(rank).expect("there are settings");
+    if is_near(nearest) {
         format!("is unknown; did you mean `{nearest}`?")
     } else {
         format!("is unknown; the nearest setting is `{nearest}`, --help lists all")

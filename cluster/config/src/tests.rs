@@ -188,9 +188,10 @@ fn misspelled_auth_switch_is_refused() {
 
 #[test]
 fn misspelled_hold_is_refused() {
-    for name in ["ABIDE_UPGRADE_HOLD_LEVEL", "ABIDE_UPGRADE__HOLD__LEVEL", "ABIDE_UPGRADES__HOLD_LEVEL"] {
+    for name in ["ABIDE_UPGRADE_HOLD_LEVEL", "ABIDE_UPGRADE__HOLD__LEVEL", "ABIDE_HOLD_LEVEL"] {
         assert!(faults(&[], &[(name, "14")])[0].contains("`upgrade.hold_level`"), "{name}");
     }
+    assert!(faults(&[], &[("ABIDE_UPGRADE__HOLD_LEVEL", "41")])[0].contains("up to that of this build"));
 }
 
 #[test]

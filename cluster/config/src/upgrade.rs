@@ -1,6 +1,6 @@
 //! The section `upgrade`. Earlier releases ignore the variables of a section that they lack, so a rollback can keep them.
 
-use abide_model::level;
+use abide_model::{codec, level};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,8 @@ pub struct Upgrade {
 
 impl Upgrade {
     pub(super) fn check(&self, check: Check<'_>) {
-        let is_level = self.hold_level >= u32::from(level::REPORTED_LEVELS);
-        check(self.hold_level == 0 || is_level, "upgrade.hold_level", "must be 0, or a feature level from 9 on");
+        let is_level = (u32::from(level::REPORTED_LEVELS)..=codec::features()).contains(&self.hold_level);
+        let rule = "must be 0, or a feature level from 9 up to that of this build";
+        check(self.hold_level == 0 || is_level, "upgrade.hold_level", rule);
     }
 }

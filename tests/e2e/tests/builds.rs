@@ -179,7 +179,8 @@ async fn check_through_any_node_or_s3_finds_the_same_until_the_state_is_migrated
         let (_, live) = check(cluster.node(place).admin.base());
         assert_eq!((&live["findings"][0]["count"], &live["read"]), (&json!(ORDERS), &saved["read"]), "{live}");
         assert!(live["notes"].as_array().unwrap().iter().any(is_migration), "{live}");
-        assert!(live["findings"].as_array().unwrap().iter().any(|it| it["id"] == "rollback:Order.cents"), "{live}");
+        let risks = live["rollback"]["risks"].as_array().unwrap();
+        assert!(risks.iter().any(|it| it["id"] == "rollback:Order.cents"), "{live}");
     }
 
     for place in 0..4 {

@@ -160,7 +160,10 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
         return Some(Problem { since, ..Problem::new(Severity::Bad, about, cause).with_action(&next) });
     }
     if view.is_stopping(node) {
-        let text = format!("{node} is stopping and transfers its leaderships");
+        let awaits_steps = view.reports.get(&node).is_some_and(|report| report.status.awaits_steps);
+        let only_waits = awaits_steps && view.led_by(node).next().is_none();
+        let doing = if only_waits { "waits for its running steps" } else { "transfers its leaderships" };
+        let text = format!("{node} is stopping and {doing}");
         return Some(Problem::new(Severity::Note, about, text));
     }
     if view.is_disk_low(node) {

@@ -33,7 +33,8 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, order: SetSetting) -> Result<Answer, 
         || (!txn.has_level(level::IMPORTS) && *setting == IMPORTED_IDS)
         || (!txn.has_level(level::ACTIVE_BUILDS) && *setting == PARTITION_BUILDS);
     if is_too_new {
-        return Ok(refusal::invalid(format!("`{}` can be set once all nodes are upgraded", setting.name)));
+        let text = format!("`{}` can be set once all nodes are upgraded, and none holds the level", setting.name);
+        return Ok(refusal::invalid(text));
     }
     let before = txn.get::<Settings>(&order.name)?;
     match (order.value, before) {

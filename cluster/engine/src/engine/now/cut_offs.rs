@@ -25,7 +25,7 @@ fn row(reports: &[&CutOffReport]) -> Option<ProblemRow> {
         kind: ProblemKind::CutOff,
         severity: Severity::Note,
         name: format!("{}/{}", latest.service, latest.handler),
-        cause: reason.sentence(None),
+        cause: format!("any running steps were cut off and run again, because {}", reason.cause()),
         count: reports.iter().map(|report| report.steps).sum(),
         since: reports.iter().map(|report| Time(Millis(report.first_at))).min(),
         action: Some(match reason {

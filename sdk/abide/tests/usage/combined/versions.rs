@@ -51,7 +51,7 @@ fn flow_with_collections_and_no_node_to_run_it_is_reported_until_one_returns() {
         let problems = async || {
             let mut problems = engine.overview().now().await.problems;
             // These deploys kill the nodes.
-            problems.retain(|problem| !problem.cause.contains("was cut off"));
+            problems.retain(|problem| !problem.cause.contains("were cut off"));
             problems
         };
         let found = problems().await;
