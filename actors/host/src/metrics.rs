@@ -151,8 +151,9 @@ pub(crate) struct WatchdogMetrics {
 
 impl WatchdogMetrics {
     pub(crate) fn new() -> Self {
-        // Alerts expect the metric on every node.
+        // Alerts expect these metrics on every node.
         gauge!(BLOCKED_THREADS, "service" => "", "handler" => "").set(0);
+        silent_steps("", "").set(0);
         Self { replaced: counter!(REPLACED_THREADS), blocked: BTreeMap::new() }
     }
 

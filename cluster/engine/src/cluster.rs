@@ -114,6 +114,8 @@ struct ClusterInner {
     statuses: Mutex<BTreeMap<NodeId, LastStatus>>,
     /// Groups of which this node has a replica.
     hosted: RwLock<BTreeSet<PartitionId>>,
+    /// Those of `hosted` whose replica has not caught up since it was opened.
+    new_replicas: RwLock<BTreeSet<PartitionId>>,
     contacts: RwLock<BTreeSet<NodeId>>,
     addresses: Mutex<AddressBook>,
     unreached: Mutex<BTreeMap<NodeId, Unreached>>,
@@ -181,6 +183,7 @@ impl Cluster {
             access: access::AccessState::default(),
             statuses: Mutex::default(),
             hosted: RwLock::default(),
+            new_replicas: RwLock::default(),
             contacts: RwLock::default(),
             addresses: Mutex::default(),
             unreached: Mutex::default(),
@@ -268,12 +271,14 @@ impl Cluster {
             let mut leaders = self.0.leaders.lock().unwrap_or_else(PoisonError::into_inner);
             leaders.retain(|of, known| *of != partition || known.node.is_some());
         }
-        let mut all = self.0.hosted.write().unwrap_or_else(PoisonError::into_inner);
-        if hosted {
-            all.insert(partition)
-        } else {
-            all.remove(&partition)
-        };
+        for set in [&self.0.new_replicas, &self.0.hosted] {
+            let mut all = set.write().unwrap_or_else(PoisonError::into_inner);
+            if hosted {
+                all.insert(partition);
+            } else {
+                all.remove(&partition);
+            }
+        }
     }
 
     pub(crate) fn note_removed_replica(&self, partition: PartitionId, replica: u64) {

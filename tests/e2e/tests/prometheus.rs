@@ -193,7 +193,7 @@ async fn metrics_match_their_documentation() {
             assert_eq!(&found, labels, "{sample}");
         }
     }
-    // These metrics require peers, certificates, a snapshot location, a subscription, a limit in use or a hung step.
+    // These metrics require peers, certificates, a snapshot location, a subscription or a limit that is in use.
     let elsewhere = [
         "abide_peer_",
         "abide_subscription_",
@@ -201,7 +201,6 @@ async fn metrics_match_their_documentation() {
         "abide_snapshot",
         "abide_backup_",
         "abide_limit_permits_",
-        "abide_host_silent_steps",
     ];
     let is_elsewhere = |name: &String| elsewhere.iter().any(|prefix| name.starts_with(prefix));
     let missing: Vec<_> =

@@ -5,6 +5,7 @@
 //! requests. For the same reason, the check passes for good once it has passed.
 
 use std::collections::BTreeMap;
+use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
@@ -48,6 +49,24 @@ impl Cluster {
         }
         self.0.has_caught_up.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Returns whether this node's new replica of `partition` is far behind. A read of it would wait until it has caught up.
+    pub(crate) fn is_catching_up(&self, partition: PartitionId) -> bool {
+        let is_new = self.0.new_replicas.read().unwrap_or_else(PoisonError::into_inner).contains(&partition);
+        is_new && self.applied(partition) > PlanLimits::default().caught_up_entries
+    }
+
+    /// Notes which of this node's own `replicas` have caught up.
+    pub(super) fn note_own_progress(&self, replicas: &[ReplicaStatus]) {
+        let lag_max = PlanLimits::default().caught_up_entries;
+        let mut new = self.0.new_replicas.write().unwrap_or_else(PoisonError::into_inner);
+        for replica in replicas {
+            let partition = PartitionId(replica.partition);
+            if self.applied(partition).saturating_sub(replica.applied) <= lag_max {
+                new.remove(&partition);
+            }
+        }
     }
 
     /// Returns the report of each group's live leader. The highest term wins.
@@ -148,5 +167,18 @@ mod tests {
         assert!(!passes(&successor, &[1, 2, 3, 4, 5], 5_000), "n3 is down too");
         successor.record_status(NodeId(3), NodeStatus::default());
         assert!(passes(&successor, &[1, 2, 3, 4, 5], 5_000));
+    }
+
+    #[test]
+    fn new_replica_is_catching_up_until_it_has_been_near_once() {
+        let cluster = Cluster::new(NodeId(1));
+        let report = |node, applied| {
+            let replicas = vec![ReplicaStatus { applied, ..ReplicaStatus::default() }];
+            cluster.record_status(NodeId(node), NodeStatus { replicas, ..NodeStatus::default() });
+            cluster.is_catching_up(PartitionId(0))
+        };
+        assert!(!report(2, 5_000));
+        cluster.set_hosted(PartitionId(0), true);
+        assert_eq!([report(2, 5_000), report(1, 100), report(1, 4_500), report(2, 9_000)], [true, true, false, false]);
     }
 }

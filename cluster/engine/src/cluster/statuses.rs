@@ -85,6 +85,9 @@ impl Cluster {
         if let Some(backup) = status.backup.as_ref().filter(|_| node != self.0.node) {
             self.note_log_marks(&backup.log_marks);
         }
+        if node == self.0.node {
+            self.note_own_progress(&status.replicas);
+        }
         self.0.links.note(self.0.node, node, &status);
         let at = Instant::now();
         if connected {

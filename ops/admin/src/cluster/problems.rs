@@ -23,6 +23,9 @@ use abide_engine::config::units::friendly;
 /// deserves attention.
 const STALL_MAX: Duration = Duration::from_secs(10);
 
+/// The time that a new member has for its first report, in ms.
+const JOIN_MS: u64 = 10_000;
+
 /// The time before its expiry from which a certificate is reported.
 const CERTIFICATE_NOTICE: Duration = Duration::from_hours(14 * 24);
 
@@ -127,6 +130,10 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
     let state = view.state(node)?;
     if state == NodeState::Removed {
         return None;
+    }
+    let is_new = clock::wall().0.abs_diff(view.wanted.nodes[&node].joined_at) < JOIN_MS;
+    if is_new && !view.is_alive(node) && view.silent(node).is_none() {
+        return Some(Problem::new(Severity::Note, about, format!("{node} is joining")));
     }
     if !view.is_alive(node) {
         let since = view.silent(node).map_or_else(String::new, |silent| format!(" for {}", span(silent)));
@@ -402,7 +409,9 @@ fn of_partition(view: &ClusterView, partition: PartitionId) -> Vec<(Severity, St
             );
             found.push((Severity::Warning, text));
         } else if behind > PlanLimits::default().caught_up_entries {
-            found.push((Severity::Warning, format!("{replica} is {behind} entries behind")));
+            // Each new replica begins as a learner that lags.
+            let severity = if group.voters.contains(&replica) { Severity::Warning } else { Severity::Note };
+            found.push((severity, format!("{replica} is {behind} entries behind")));
         }
     }
     found.extend(not_where_pinned(view, partition, group, leader));

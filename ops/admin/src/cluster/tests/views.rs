@@ -331,3 +331,14 @@ async fn node_behind_a_broken_link_needs_no_replacement() {
     let texts = texts(&fake.get("/cluster").await).join("\n");
     assert!(texts.contains("n3 reaches it") && !texts.contains("replace"), "{texts}");
 }
+
+#[tokio::test]
+async fn member_without_a_first_report_is_a_problem_only_after_a_while() {
+    for (age_ms, expected) in [(0, "note: n4 is joining"), (60_000, "bad: n4 has been unreachable")] {
+        let fake = three();
+        let row = NodeRow { joined_at: abide_engine::clock::wall().0 - age_ms, ..node_row(4) };
+        fake.want(|wanted| drop(wanted.nodes.insert(NodeId(4), row.clone())));
+        let texts = texts(&fake.get("/cluster").await);
+        assert!(texts[0].starts_with(expected), "{texts:?}");
+    }
+}
