@@ -1,6 +1,6 @@
 //! Planned operations under steady load fail no request, repeat no step and raise no alarm.
 //!
-//! The full form reads `E2E_NODES` (3 by default) and `E2E_SCALE`, which multiplies the number of flows.
+//! Both forms read `E2E_NODES`, which is 3 by default. The long one also multiplies the number of flows by `E2E_SCALE`.
 
 mod clients;
 mod harm;
@@ -44,7 +44,7 @@ struct DayShape {
 #[ignore = "needs a machine without other tests, which could delay the leaders into elections"]
 async fn day_with_short_steps_does_no_harm() {
     let (longest_step, stop_wait) = (Duration::from_secs(3), Duration::from_secs(20));
-    run(DayShape { nodes: 3, longest_step, scale: 1, stop_wait }).await;
+    run(DayShape { nodes: told("E2E_NODES").unwrap_or(3), longest_step, scale: 1, stop_wait }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -51,8 +51,15 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns whether this node's new replica of `partition` is far behind. A read of it would wait until it has caught up.
-    pub(crate) fn is_catching_up(&self, partition: PartitionId) -> bool {
+    /// Returns whether reads should go to the leader, because this node's replica of `partition` arrives or leaves.
+    ///
+    /// A new replica lacks many entries. The group stops answering one that leaves, some seconds before its node notices.
+    pub(crate) fn has_moving_replica(&self, partition: PartitionId) -> bool {
+        let is_leaving = self.wanted().placements.get(&partition).is_some_and(|row| row.on(self.node()).is_none());
+        (is_leaving || self.is_catching_up(partition)) && matches!(self.route(partition), Route::There(_))
+    }
+
+    fn is_catching_up(&self, partition: PartitionId) -> bool {
         let is_new = self.0.new_replicas.read().unwrap_or_else(PoisonError::into_inner).contains(&partition);
         is_new && self.applied(partition) > PlanLimits::default().caught_up_entries
     }
@@ -106,7 +113,7 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use abide_model::command::NodeInfo;
-    use abide_model::table::NodeRow;
+    use abide_model::table::{NodeRow, PlacementRow};
     use abide_partition::Members;
     use abide_placement::Wanted;
 
@@ -167,6 +174,18 @@ mod tests {
         assert!(!passes(&successor, &[1, 2, 3, 4, 5], 5_000), "n3 is down too");
         successor.record_status(NodeId(3), NodeStatus::default());
         assert!(passes(&successor, &[1, 2, 3, 4, 5], 5_000));
+    }
+
+    #[test]
+    fn replica_without_a_place_moves_unless_it_leads() {
+        let cluster = Cluster::new(NodeId(1));
+        let partition = PartitionId(0);
+        for (term, replicas, leader, moves) in [(1, [1, 2], 2, false), (2, [2, 3], 2, true), (3, [2, 3], 1, false)] {
+            let row = PlacementRow { replicas: replicas.into(), ..PlacementRow::default() };
+            cluster.set_wanted(Wanted { placements: [(partition, row)].into(), ..Wanted::default() });
+            cluster.leads(partition, term, Some(NodeId(leader)));
+            assert_eq!(cluster.has_moving_replica(partition), moves, "term {term}");
+        }
     }
 
     #[test]

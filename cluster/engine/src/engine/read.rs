@@ -135,11 +135,9 @@ impl PartitionReader {
 
     pub(super) fn reads_locally(&self, partition: PartitionId) -> bool {
         let cluster = self.router.cluster();
-        // A follower with critically low space stops taking entries, and a new one lacks many. A read of its replica would
-        // time out.
-        let is_stalled = partition != PartitionId::META
-            && (cluster.space().is_critical() || cluster.is_catching_up(partition))
-            && matches!(cluster.route(partition), Route::There(_));
+        // A follower with critically low space stops taking entries, so a read of its replica would time out.
+        let lacks_space = cluster.space().is_critical() && matches!(cluster.route(partition), Route::There(_));
+        let is_stalled = partition != PartitionId::META && (lacks_space || cluster.has_moving_replica(partition));
         self.router.peers().is_none() || (cluster.hosts(partition) && !is_stalled)
     }
 

@@ -238,7 +238,7 @@ impl RequestRouter {
         freshness: Freshness,
     ) -> Result<Pending, Refusal> {
         let Some(peers) = &self.0.peers else { return self.invoke(partition, form, invoke) };
-        if !is_read(&invoke) || !self.0.cluster.hosts(partition) {
+        if !is_read(&invoke) || !self.0.cluster.hosts(partition) || self.0.cluster.has_moving_replica(partition) {
             return self.invoke(partition, form, invoke);
         }
         let (responder, receiver) = oneshot::channel();
