@@ -757,6 +757,11 @@ impl Driver {
         self.canary = Some(canary::DriverCanary::new(probe));
     }
 
+    /// Sets the time that each sync takes. Returns whether that has ended a write, so that a pass is due.
+    pub(crate) fn delay_syncs(&mut self, time: Duration) -> Result<bool, Fatal> {
+        self.disk.delay_syncs(time)
+    }
+
     pub(crate) fn inspect(&self) -> inspect::Inspector<'_> {
         inspect::Inspector::new(&self.replicas)
     }

@@ -17,6 +17,7 @@ use crate::canary::Canary;
 use crate::monitor::Monitor;
 use crate::pauses;
 use crate::rng::Rng;
+use crate::run::wait_until;
 use crate::scenario::{RequestKind, Scenario};
 use crate::violation::{Check, Invariant, check};
 
@@ -180,6 +181,29 @@ impl<'a> Clients<'a> {
             self.fail(Invariant::I13Timers, format!("request {request} slept {elapsed:?} instead of {nap:?}"));
         }
         self.end(name(kind), &input, belief);
+    }
+
+    /// Repeats a request until it succeeds, like a load balancer that leaves a node as soon as it is not ready.
+    pub(crate) async fn request_through(&self, is_ready: impl Fn(usize) -> bool, rng: &mut Rng) {
+        let input = self.draw(rng);
+        let kind = rng.pick(self.scenario.kinds);
+        let caller = format!("f{}", rng.below(CALLERS));
+        self.open.borrow_mut().insert(input.request, name(kind));
+        loop {
+            let place = rng.index(self.cluster.len());
+            tracing::info!(request = input.request, to = input.to, caller, place, ?kind, "request sent if ready");
+            tokio::select! {
+                biased;
+                () = wait_until(|| !is_ready(place)) => {}
+                belief = submit(self.cluster, place, kind, caller.clone(), input.clone(), true) => {
+                    if belief == Belief::Done {
+                        break;
+                    }
+                }
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+        self.end(name(kind), &input, Belief::Done);
     }
 
     /// Runs one workflow from two clients at once. One must get the result, and the other a conflict.

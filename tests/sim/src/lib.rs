@@ -13,6 +13,7 @@
 //! | `projections` | faulty sinks, with their checks |
 //! | `transactions` | transfers, unique values and erasures, with the check of strict serializability |
 //! | `storm`, `membership` | faults of processes, links and clocks; lost disks and changes of members |
+//! | `lasting` | one slow disk or broken link, with the check of progress while it lasts |
 //! | `pauses` | pauses and resumes handlers, with its checks |
 //! | `deploys` | switches between two builds of the handlers, with its checks |
 //! | `moves`, `reruns`, `builds` | planned moves, graceful restarts and rollouts; checks of repeated steps and of the active build |
@@ -36,6 +37,7 @@ mod deploys;
 mod eager;
 mod history;
 mod holders;
+mod lasting;
 mod membership;
 mod mixed;
 mod model;
@@ -60,5 +62,5 @@ mod workload;
 pub use canary::Canary;
 pub use counts::EventCounts;
 pub use mixed::run_mixed;
-pub use run::{SeedReport, aim, has_transactions, run, run_planned, run_with_drivers};
+pub use run::{SeedReport, aim, has_transactions, run, run_lasting, run_planned, run_with_drivers};
 pub use violation::{Invariant, Violation};

@@ -50,6 +50,9 @@ struct SimArguments {
     /// Add planned moves of leaders, graceful restarts and rolling deploys to every seed
     #[arg(long, conflicts_with_all = ["canary", "keep", "drivers", "transactions", "mix"])]
     planned: bool,
+    /// Keep one disk slow or one link broken, and check that work ends meanwhile
+    #[arg(long, conflicts_with_all = ["canary", "keep", "drivers", "transactions", "mix", "planned"])]
+    lasting: bool,
     /// Nodes of a mixed run, instead of a random number
     #[arg(long, requires = "mix", value_parser = clap::value_parser!(u8).range(1..=5))]
     nodes: Option<u8>,
@@ -109,6 +112,7 @@ fn run_seed(arguments: &SimArguments, seed: u64) -> SeedReport {
         (Some(canary), _) => (sim::aim(seed, canary, true), format!(" --canary {}", canary.name())),
         (None, Some(canary)) => (sim::aim(seed, canary, false), format!(" --keep {}", canary.name())),
         (None, None) if arguments.planned => (sim::run_planned(seed), " --planned".to_owned()),
+        (None, None) if arguments.lasting => (sim::run_lasting(seed), " --lasting".to_owned()),
         (None, None) => match (arguments.mix, arguments.drivers) {
             (Some(mix), _) => {
                 let nodes = arguments.nodes.map(|count| format!(" --nodes {count}")).unwrap_or_default();

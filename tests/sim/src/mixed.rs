@@ -122,8 +122,9 @@ impl MixedRun<'_> {
             let log = early_log?.unwrap_or(last_log);
             Ok(FinishedRound { plan, history: report.history, began_at, calm_at, ended_at: now(), log })
         };
-        let phases =
-            async { tokio::join!(biased; clients, storm.run(), membership::disturb(scenario, cluster, monitor)).0 };
+        let phases = async {
+            tokio::join!(biased; clients, storm.run(async {}), membership::disturb(scenario, cluster, monitor)).0
+        };
         tokio::select! {
             biased;
             result = self.restart_exited() => result,

@@ -14,6 +14,7 @@ use crate::canary::Canary;
 use crate::clients::Clients;
 use crate::counts::EventCounts;
 use crate::deploys::{self, Deploys};
+use crate::lasting::LastingFailure;
 use crate::monitor::{Monitor, Observations};
 use crate::operator::SimulatedOperator;
 use crate::pauses::PausingOperator;
@@ -54,6 +55,12 @@ pub fn run(seed: u64) -> SeedReport {
 #[must_use]
 pub fn run_planned(seed: u64) -> SeedReport {
     play(Scenario::draw_planned(seed))
+}
+
+/// Runs the random scenario of `seed` in which one disk is slow or one link is broken.
+#[must_use]
+pub fn run_lasting(seed: u64) -> SeedReport {
+    play(Scenario::draw_lasting(seed))
 }
 
 /// Returns whether the random scenario of `seed` has transactions.
@@ -129,8 +136,9 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Arc<
         queries.fill().await;
         let storm = Storm { scenario, cluster, monitor };
         let workload = Workload { scenario, cluster, monitor };
+        let lasting = LastingFailure { scenario, cluster, monitor, clients: &clients };
         let faults = async {
-            tokio::join!(biased; storm.run(), workload.run(), membership::disturb(scenario, cluster, monitor));
+            tokio::join!(biased; storm.run(Box::pin(lasting.run())), workload.run(), membership::disturb(scenario, cluster, monitor));
             wait_until(|| pauses.check_resumed().is_ok()).await;
             // The clients go on meanwhile, because replicas must also catch up under load.
             wait_until(|| check_health(cluster).is_ok()).await;

@@ -6,6 +6,7 @@ use abide::testing::cluster::{ClusterPlan, Pace, PartitionBuilds, Rule, TAIL_BYT
 
 use crate::app::basket::Build;
 use crate::canary::Canary;
+use crate::lasting::LastingFault;
 use crate::moves::MovePlan;
 use crate::rng::Rng;
 use crate::transactions::TransactionLoad;
@@ -98,6 +99,7 @@ pub(crate) struct Scenario {
     pub(crate) deploy: u64,
     /// Replaces these restarts with planned operations. Without it, the nodes have no builds.
     pub(crate) moves: Option<MovePlan>,
+    pub(crate) lasting_fault: Option<LastingFault>,
 
     /// The first snapshot for a joining node is interrupted.
     pub(crate) cut_snapshot: u64,
@@ -307,6 +309,21 @@ impl Scenario {
         Self { node_count: 3, settles: true, disk_loss: 0, member_change: 0, ..planned }
     }
 
+    /// Draws a scenario with one lasting fault. Each node has one driver, because the drivers of a real one share their syncs.
+    pub(crate) fn draw_lasting(seed: u64) -> Self {
+        let mut rng = Rng::stream(seed, "lasting");
+        Self {
+            lasting_fault: Some(LastingFault::draw(seed)),
+            storm_ms: rng.range(6_000, 9_000),
+            calm_ms: 120_000,
+            node_count: rng.pick(&[3, 3, 3, 4, 5]),
+            partition_count: rng.pick(&[3, 4]),
+            client_count: 1,
+            think_ms: 600,
+            ..Self::quiet(seed)
+        }
+    }
+
     /// Returns a scenario that exposes `canary` quickly. The canary is not active yet.
     pub(crate) fn aim(seed: u64, canary: Canary) -> Self {
         use Activity::{Count, Flow, Order, Pay, Poke, Read, Record, Schedule, Visit, Workflow};
@@ -488,7 +505,8 @@ impl Scenario {
         let node_faults = self.kill + self.pause + self.wrong_clock + self.member_change + self.deploy;
         let disk_faults = self.disk_loss + self.log_failure + self.state_failure;
         let link_faults = self.cut + self.slow + self.cut_snapshot + self.message_fault;
-        self.settles && self.leader_timeout_ms >= 1_000 && node_faults + disk_faults + link_faults == 0
+        let is_faultless = node_faults + disk_faults + link_faults == 0 && self.lasting_fault.is_none();
+        self.settles && self.leader_timeout_ms >= 1_000 && is_faultless
     }
 
     /// Returns the speed of a healthy link.

@@ -26,8 +26,8 @@ pub(crate) struct Storm<'a> {
 }
 
 impl Storm<'_> {
-    /// Returns when the storm is over and all faults are undone.
-    pub(crate) async fn run(&self) {
+    /// Returns when the storm is over and all faults are undone. `other_faults` begin once all nodes have joined.
+    pub(crate) async fn run(&self, other_faults: impl Future<Output = ()>) {
         let Self { scenario, cluster, .. } = self;
         let canary = match scenario.canary {
             Some(Canary::Wire(canary)) => Some(canary),
@@ -44,6 +44,7 @@ impl Storm<'_> {
             self.disturb_links(until),
             self.begin_cuts(until),
             deploys.run(until),
+            other_faults,
         );
         self.monitor.stop_faults();
         cluster.disturb_forwarding(0, None);

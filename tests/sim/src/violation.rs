@@ -60,6 +60,7 @@ pub enum Invariant {
     L10Indexes,
     L11Settled,
     L12Projections,
+    L13ProgressInFaults,
     /// The requests and responses of the mixed workload break a promise.
     ClientPromises,
     /// A node panicked, or exited without an injected disk fault.

@@ -26,6 +26,8 @@ const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, 
     held calls, held calls of wallets, starts beside pauses, \
     queries, second pages, live answers, unfinished indexes";
 
+const LASTING_SEEDS: u64 = 8;
+
 const PLANNED_SEEDS: u64 = 12;
 
 const PLANNED_EVENTS: &str = "handovers, kept attempts, relayed commands, duplicate relays, yields, expired leases, \
@@ -40,6 +42,11 @@ fn random_scenarios_keep_invariants_and_reach_all_events() {
 #[test]
 fn planned_scenarios_keep_invariants_and_reach_all_events() {
     assert_reached(sim::run_planned, PLANNED_SEEDS, PLANNED_EVENTS);
+}
+
+#[test]
+fn work_through_ready_nodes_ends_while_a_fault_lasts() {
+    assert_reached(sim::run_lasting, LASTING_SEEDS, "slow disks, cut links, requests during faults");
 }
 
 fn assert_reached(run_seed: fn(u64) -> sim::SeedReport, seeds: u64, events: &str) {

@@ -73,6 +73,11 @@ impl Disk {
         self.inline || !self.log.has_thread()
     }
 
+    #[cfg(feature = "testing")]
+    pub(super) fn delay_syncs(&mut self, time: Duration) -> Result<bool, Fatal> {
+        self.log.delay_syncs(time)
+    }
+
     pub(super) fn queue(&mut self, write: LogWrite, sync: bool) {
         debug_assert!(!self.has_queued(PartitionId(write.partition)), "P1: a replica queues a second write");
         self.unwritten.writes.push(write);

@@ -2,7 +2,7 @@
 //!
 //! All code between a node's listeners and its disks is real: drivers, engines, handlers, controllers and frames. The
 //! transport ([`Pace`] and cut links), the disks, the clocks and process lifetimes are simulated. The disks lose
-//! unsynced data in a crash. A driver writes inline, so a slow disk stalls it, while the node's other drivers continue.
+//! unsynced data in a crash. A driver writes inline, so each sync stalls it, while the node's other drivers continue.
 //!
 //! | file | contents |
 //! |---|---|
@@ -324,6 +324,12 @@ impl SimulatedCluster {
     pub fn pause(&self, place: usize, span: Duration) {
         self.block(place, span);
         self.0.machines.borrow_mut()[place].paused_until = Some(Instant::now() + span);
+    }
+
+    /// Makes each sync of the log at `place` take `time`, during which its driver continues. Zero ends the fault.
+    #[doc(hidden)]
+    pub fn slow_disk(&self, place: usize, time: Duration) {
+        self.0.machines.borrow_mut()[place].sync_delay = time;
     }
 
     #[doc(hidden)]

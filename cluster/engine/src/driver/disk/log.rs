@@ -5,6 +5,9 @@
 //! driver resumes ticking, receiving messages and transferring leaderships. Replicas with a write in flight stay
 //! paused.
 
+#[cfg(feature = "testing")]
+mod delay;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +44,8 @@ pub(crate) struct LogWriter {
     written: Option<WrittenBatch>,
     done: ParkingReceiver<WriteReport>,
     pressure: BatchPressure,
+    #[cfg(feature = "testing")]
+    delay: delay::SyncDelay,
 }
 
 struct WriteJob {
@@ -103,7 +108,17 @@ impl LogWriter {
         let writer = |(driver, done)| {
             let log = Arc::clone(&log);
             let jobs = jobs.clone();
-            Self { driver, log, jobs, writing: None, written: None, done, pressure: BatchPressure::default() }
+            Self {
+                driver,
+                log,
+                jobs,
+                writing: None,
+                written: None,
+                done,
+                pressure: BatchPressure::default(),
+                #[cfg(feature = "testing")]
+                delay: delay::SyncDelay::default(),
+            }
         };
         done.into_iter().enumerate().map(writer).collect()
     }
@@ -118,6 +133,8 @@ impl LogWriter {
         );
         self.writing = Some(batch.writes.iter().map(|write| PartitionId(write.partition)).collect());
         self.pressure.record(commands);
+        #[cfg(feature = "testing")]
+        let Some(batch) = self.hold_if_slow(batch) else { return Ok(()) };
         let report = match &self.jobs {
             None => self.log.commit(self.log.store.lock().as_mut(), &batch, commands),
             // Queued batches go first, or a busy driver could keep the thread from the lock.
@@ -141,7 +158,7 @@ impl LogWriter {
 
     /// Waits up to `timeout` for the batch in flight, and returns it if it is written.
     pub(super) fn wait(&mut self, timeout: Duration) -> Result<Option<WrittenBatch>, Fatal> {
-        if self.writing.is_some() {
+        if self.writing.is_some() && self.has_thread() {
             if !timeout.is_zero() {
                 (0..self.pressure.yields()).for_each(|_| std::thread::yield_now());
             }
@@ -173,6 +190,8 @@ impl LogWriter {
 
     /// Waits for this driver's batch in flight.
     pub(super) fn finish(&mut self) -> Result<(), Fatal> {
+        #[cfg(feature = "testing")]
+        self.write_held()?;
         if self.writing.is_some() {
             let done = self.done.recv().map_err(|_| Fatal::LogThread)?;
             self.take(done)?;

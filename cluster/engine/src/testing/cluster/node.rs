@@ -56,6 +56,7 @@ pub(super) struct ClusterMachine {
     replacements: u32,
     hooks: MachineHooks,
     pub(super) paused_until: Option<Instant>,
+    pub(super) sync_delay: Duration,
     /// `None` until the machine has joined.
     pub(super) node: Option<NodeId>,
     seeds: Vec<NodeAddress>,
@@ -86,6 +87,7 @@ impl ClusterMachine {
             node: (hooks.place == 0).then_some(FOUNDER),
             hooks,
             paused_until: None,
+            sync_delay: Duration::ZERO,
             seeds: Vec::new(),
             ahead_ms,
             registry: plan.registry.clone(),
@@ -291,7 +293,7 @@ async fn run_handlers(mut handlers: LocalSet, world: &Inner, place: usize, mut b
     }
 }
 
-/// Runs a pass whenever the driver has work. The driver stalls during each sync.
+/// Runs a pass whenever the driver has work. The driver stalls during each sync of a healthy disk.
 async fn drive(mut driver: Driver, world: &Inner, place: usize, report: impl Fn(&Driver)) -> Fatal {
     let log = world.machines.borrow()[place].log.clone();
     loop {
@@ -299,7 +301,12 @@ async fn drive(mut driver: Driver, world: &Inner, place: usize, report: impl Fn(
         if let Some(until) = paused_until.filter(|until| *until > Instant::now()) {
             sleep_until(until).await;
         }
-        if driver.time_to_turn().is_zero() {
+        let sync_delay = world.machines.borrow()[place].sync_delay;
+        let has_written = match driver.delay_syncs(sync_delay) {
+            Ok(has_written) => has_written,
+            Err(fatal) => return fatal,
+        };
+        if has_written || driver.time_to_turn().is_zero() {
             let syncs = log.syncs();
             let result = driver.step();
             report(&driver);
