@@ -1,7 +1,7 @@
 /* A disk that is slow or not, as a file says while the process runs.
  *
  * Preloaded into a program, it looks before each fsync and fdatasync into the file named by E2E_SLOW_SYNC: a number is
- * how many milliseconds to wait first; no file, or an empty one, is none. */
+ * how many milliseconds to wait first; no file, or an empty one, is none. A lower number also ends a wait in progress. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -9,17 +9,24 @@
 #include <time.h>
 #include <unistd.h>
 
-static void wait_as_told(void) {
+#define STEP_MILLIS 50
+
+static long told_millis(void) {
     const char *path = getenv("E2E_SLOW_SYNC");
     char text[16] = {0};
-    if (!path) return;
+    if (!path) return 0;
     int file = open(path, O_RDONLY | O_CLOEXEC);
-    if (file < 0) return;
+    if (file < 0) return 0;
     ssize_t length = read(file, text, sizeof text - 1);
     close(file);
-    long millis = length > 0 ? atol(text) : 0;
-    struct timespec pause = {millis / 1000, millis % 1000 * 1000000};
-    if (millis > 0) nanosleep(&pause, NULL);
+    return length > 0 ? atol(text) : 0;
+}
+
+static void wait_as_told(void) {
+    for (long waited = 0, left; (left = told_millis() - waited) > 0; waited += STEP_MILLIS) {
+        struct timespec pause = {0, (left < STEP_MILLIS ? left : STEP_MILLIS) * 1000000};
+        nanosleep(&pause, NULL);
+    }
 }
 
 int fsync(int file) {

@@ -46,6 +46,7 @@ pub struct Plan {
     faulty_machines: bool,
     bucket: Option<TestS3>,
     certificates: Option<PathBuf>,
+    zones: Option<usize>,
 }
 
 /// A running cluster. Dropping it kills the processes. The folder is kept if the test fails.
@@ -59,6 +60,7 @@ pub struct Cluster {
     /// The snapshot bucket.
     pub bucket: Option<TestS3>,
     certificates: Option<PathBuf>,
+    zones: Option<usize>,
     /// The first three octets of the node addresses.
     prefix: String,
     folder: Option<TempDir>,
@@ -148,6 +150,7 @@ impl Plan {
             faulty_machines: false,
             bucket: None,
             certificates: None,
+            zones: None,
         }
     }
 
@@ -193,6 +196,13 @@ impl Plan {
         self
     }
 
+    /// Puts each node into the zone whose number is its index modulo `count`.
+    #[must_use]
+    pub fn zones(mut self, count: usize) -> Self {
+        self.zones = Some(count);
+        self
+    }
+
     /// Starts the nodes in sequence and waits until the cluster is healthy.
     pub async fn start(self, nodes: usize) -> Cluster {
         let mut cluster = self.build();
@@ -221,9 +231,9 @@ impl Plan {
         let folder = tempfile::tempdir().unwrap();
         let shim = self.faulty_machines.then(|| Shim::build(folder.path())).flatten();
         let prefix = if self.network.is_some() { "10.77.0".to_owned() } else { free_prefix() };
-        let Self { exe, environment, network, bucket, certificates, .. } = self;
+        let Self { exe, environment, network, bucket, certificates, zones, .. } = self;
         let folder = Some(folder);
-        Cluster { exe, environment, nodes: Vec::new(), network, shim, bucket, certificates, prefix, folder }
+        Cluster { exe, environment, nodes: Vec::new(), network, shim, bucket, certificates, zones, prefix, folder }
     }
 }
 
@@ -311,6 +321,9 @@ impl Cluster {
         }
         if let Some(folder) = &self.certificates {
             program.set_env("ABIDE_PEER__CERTS", folder.join(format!("n{}", place + 1)).display().to_string());
+        }
+        if let Some(count) = self.zones {
+            program.set_env("ABIDE_CLUSTER__ZONE", format!("zone-{}", place % count));
         }
         if let Some(shim) = &self.shim {
             for (name, value) in shim.environment(&folder) {

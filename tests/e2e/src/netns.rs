@@ -143,8 +143,9 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // Deleting a namespace also deletes both ends of its link.
         for node in 0..self.nodes {
+            // Closing sockets keep a deleted namespace and its link for a while.
+            runs(&["ip", "link", "del", &format!("to-{}", Self::name(node))]);
             runs(&["ip", "netns", "del", &Self::name(node)]);
         }
         runs(&["ip", "link", "del", "br0"]);

@@ -77,7 +77,7 @@ pub(crate) fn rust(port: u16) -> Option<Service> {
     Some(start_on_loopback(Command::new(program), port))
 }
 
-fn go_command(program: &str) -> Option<Command> {
+pub(crate) fn go_command(program: &str) -> Option<Command> {
     let (_, program) = installed("go", &format!("target/{program}"))?;
     Some(Command::new(program))
 }

@@ -66,6 +66,7 @@ mod schedules;
 mod security;
 mod service_protocol;
 mod shutdown;
+mod single_faults;
 mod slow_disk;
 mod snapshot_restore;
 mod sql;

@@ -7,7 +7,7 @@ use crate::repository::{read, texts};
 use crate::targets::{source_files, targets};
 
 /// The measurements, sweeps and child programs that run in no tier, and the short day, which the second tier runs alone.
-const IGNORED: [&str; 16] = [
+const IGNORED: [&str; 17] = [
     "bugs_in_all_cells_are_contained",
     "child_opens_volume",
     "child_uploads",
@@ -17,6 +17,7 @@ const IGNORED: [&str; 16] = [
     "cost",
     "day_with_long_steps_does_no_harm",
     "day_with_short_steps_does_no_harm",
+    "each_fault_delays_requests_by_at_most_5_s",
     "measure_cost_of_waiting_requests",
     "measure_fault_impact",
     "released_cluster_partly_upgraded_allows_rollback",

@@ -2,7 +2,10 @@ module probes
 
 go 1.25.0
 
-require github.com/restatedev/sdk-go v1.2.0
+require (
+	github.com/anishathalye/porcupine v1.3.1
+	github.com/restatedev/sdk-go v1.2.0
+)
 
 require (
 	github.com/bahlo/generic-list-go v0.2.0 // indirect

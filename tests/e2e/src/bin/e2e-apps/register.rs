@@ -172,6 +172,11 @@ impl Journal {
         Ok(run)
     }
 
+    /// Calls a register, which usually belongs to another partition.
+    async fn increment(&mut self, cx: &mut Flow, register: String) -> Result<Versioned, Terminal> {
+        cx.object::<Register>(&register).increment(0).await.or_terminal()
+    }
+
     fn awaits(&self, _cx: &Read) -> Option<String> {
         self.awaits.clone()
     }
