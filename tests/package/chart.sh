@@ -24,7 +24,7 @@ lacks() {
 helm lint --quiet --strict ops/package/helm --set image.repository=abide
 helm lint --quiet --strict ops/package/helm --values tests/package/values.yaml
 has 'ABIDE_AUTH__JWT__ROLES: "sre=admin,staff=view"' full
-has 'path: /ready, port: admin, scheme: HTTPS' full
+has 'path: "/ready?partial=true", port: admin, scheme: HTTPS' full
 has 'ABIDE_LIMITS__FLOWS: "2000000"' full
 has 'image: "abide:20261225"' full
 

@@ -104,7 +104,8 @@ const QUOTA: &[&str] = &["requests_per_second", "stored_bytes"];
 pub const ROUTES: &[Route] = &[
     open("/health", "Check that the node is ready").answers(of::<Health>),
     open("/live", "Check that the process responds"),
-    open("/ready", "Check that requests would succeed"),
+    open("/ready", "Check that requests would succeed")
+        .query(&[("partial", "With `true`, pass while only some partitions lack a quorum")]),
     get("/version", View, "Get the build version and the supported API versions")
         .without_quorum()
         .answers(of::<Version>),

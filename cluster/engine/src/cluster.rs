@@ -48,7 +48,7 @@ pub use names::CodeName;
 pub(crate) use names::PeerPrograms;
 pub use quotas::{AnonymousQuota, QuotaExceeded, QuotaMeters};
 pub use reachability::{Claim, Unreached};
-pub use ready::{Availability, NotReady};
+pub use ready::{Availability, NotReady, ReadyScope};
 pub use space::DiskSpace;
 pub use statuses::{LastStatus, SILENCE_MAX};
 use wire::{BackupStatus, FullStatus, SavedStatus};

@@ -117,7 +117,7 @@ pub use self::validate::Validator;
 use self::watch::Watches;
 pub use self::watch::{EvaluationWindow, Subscription, is_watchable_turn};
 use crate::clock;
-use crate::cluster::{Cluster, NotReady, PeerRequester, Route};
+use crate::cluster::{Cluster, NotReady, PeerRequester, ReadyScope, Route};
 use crate::driver::DriverHandle;
 use crate::random;
 use crate::request::{Accepted, EngineError, Freshness, InvokeRequest, Pending, Retention};
@@ -297,11 +297,11 @@ impl Engine {
     ///
     /// # Errors
     /// Returns the first obstacle.
-    pub fn check_readiness(&self) -> Result<(), NotReady> {
+    pub fn check_readiness(&self, scope: ReadyScope) -> Result<(), NotReady> {
         if self.holds().is_paused_after_crashes() {
             return Err(NotReady::PausedAfterCrashes);
         }
-        self.cluster().check_readiness(self.partitions())
+        self.cluster().check_readiness(self.partitions(), scope)
     }
 
     /// Returns for each partition whether this node leads it.

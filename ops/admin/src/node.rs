@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use abide_api::{Now, ProblemKind, ProblemRow, Version, VersionFeatures};
 use abide_engine::clock;
-use abide_engine::cluster::observe_cluster;
+use abide_engine::cluster::{ReadyScope, observe_cluster};
 use abide_engine::engine::Engine;
 use abide_engine::health::{Health, Phase};
 use abide_engine::metrics::render;
@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use super::answer::{self, AdminError};
 use super::cluster::problems;
+use super::request::Parameters;
 use super::subscriptions;
 
 /// The time for which the `/now` response is cached.
@@ -47,9 +48,9 @@ impl LocalNode {
     }
 
     /// Returns the reason why requests to this node would fail.
-    fn not_ready(&self) -> Option<String> {
+    fn not_ready(&self, scope: ReadyScope) -> Option<String> {
         match self.health.phase() {
-            Phase::Ready => self.engine.check_readiness().err().map(|reason| reason.to_string()),
+            Phase::Ready => self.engine.check_readiness(scope).err().map(|reason| reason.to_string()),
             phase => Some(format!("the node is {}", phase.word())),
         }
     }
@@ -74,8 +75,9 @@ async fn health(State(node): State<Arc<LocalNode>>) -> Response {
     }
 }
 
-async fn ready(State(node): State<Arc<LocalNode>>) -> Result<StatusCode, AdminError> {
-    match (node.not_ready(), node.health.phase()) {
+async fn ready(State(node): State<Arc<LocalNode>>, parameters: Parameters) -> Result<StatusCode, AdminError> {
+    let scope = if parameters.flag("partial")? { ReadyScope::Partial } else { ReadyScope::All };
+    match (node.not_ready(scope), node.health.phase()) {
         (None, _) => Ok(StatusCode::OK),
         (Some(reason), Phase::Ready) => Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER, reason)),
         (Some(_), phase) => Err(AdminError::not_ready(phase)),
@@ -83,7 +85,7 @@ async fn ready(State(node): State<Arc<LocalNode>>) -> Result<StatusCode, AdminEr
 }
 
 async fn metrics(State(node): State<Arc<LocalNode>>) -> Response {
-    observe_cluster(node.engine.cluster(), node.engine.partitions(), node.not_ready().is_none());
+    observe_cluster(node.engine.cluster(), node.engine.partitions(), node.not_ready(ReadyScope::All).is_none());
     let content_type = [(axum::http::header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     (content_type, render(&node.metrics)).into_response()
 }
@@ -107,7 +109,7 @@ async fn now(State(node): State<Arc<LocalNode>>) -> Response {
     let last = Arc::clone(&node.now).lock_owned().await;
     if let Some((counted, now)) = &*last
         && counted.elapsed() < NOW_TIME
-        && now.not_ready == node.not_ready()
+        && now.not_ready == node.not_ready(ReadyScope::All)
     {
         return node.report(now.clone());
     }
@@ -118,7 +120,7 @@ async fn now(State(node): State<Arc<LocalNode>>) -> Response {
 async fn refresh(node: Arc<LocalNode>, mut last: OwnedMutexGuard<Option<(Instant, Now)>>) -> Response {
     let (mut now, unread) = tokio::join!(node.engine.overview().stored_work(), subscriptions::problems(&node.engine));
     now.problems.extend(unread);
-    now.not_ready = node.not_ready();
+    now.not_ready = node.not_ready(ReadyScope::All);
     now.problems.splice(..0, problems::rows(node.engine.cluster()));
     if let Some((_, before)) = last.as_ref().filter(|(counted, _)| counted.elapsed() < CONTINUITY_MAX) {
         keep_since(&mut now.problems, &before.problems);

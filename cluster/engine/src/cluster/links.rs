@@ -156,7 +156,11 @@ impl Cluster {
     }
 
     pub(crate) fn has_broken_link(&self) -> bool {
-        self.0.links.history().broken.is_some()
+        self.cut_off_from().is_some()
+    }
+
+    pub(super) fn cut_off_from(&self) -> Option<NodeId> {
+        self.0.links.history().broken.map(|link| link.peer)
     }
 }
 

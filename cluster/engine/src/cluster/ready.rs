@@ -59,6 +59,14 @@ pub struct Availability {
     pub leader_silent: Option<Duration>,
 }
 
+/// The partitions that a ready node must serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadyScope {
+    All,
+    /// Those with a quorum, and at least one. The node must also reach meta, which shows that it is with the majority.
+    Partial,
+}
+
 /// The reason why requests to a node would fail. It names no nodes, because probes need no credentials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -85,14 +93,17 @@ impl Cluster {
         alive.extend(self.all_statuses().iter().filter(|(_, report)| report.is_alive(now)).map(|(node, _)| *node));
         let reachable = |voters: &[u64]| voters.iter().filter(|voter| alive.contains(&node_of(**voter))).count();
         let has_quorum = |voters: &[u64]| voters.is_empty() || reachable(voters) > voters.len() / 2;
+        let cut_off_from = self.cut_off_from();
         let assess = |leader: &LeaderReport| {
             let members = &leader.members;
             let silent = now.saturating_duration_since(leader.at);
             // Another leader may reach voters that this node cannot. It steps down if it loses its quorum.
             let is_led_elsewhere = leader.node != self.node() && alive.contains(&leader.node) && silent < SILENCE_MAX;
             let can_commit = has_quorum(&members.voters) && has_quorum(&members.voters_outgoing);
+            // No election replaces a leader that only this node misses.
+            let awaits_election = silent < ELECTION_MAX && cut_off_from != Some(leader.node);
             Availability {
-                serves: is_led_elsewhere || (can_commit && silent < ELECTION_MAX),
+                serves: is_led_elsewhere || (can_commit && awaits_election),
                 voters: members.voters.len(),
                 reachable: reachable(&members.voters),
                 leader_silent: Some(silent),
@@ -104,10 +115,10 @@ impl Cluster {
         partitions.map(|id| (id, leaders.get(&id).map_or_else(|| unreported(id), assess))).collect()
     }
 
-    /// Checks that each of the cluster's `partitions` would accept a new invocation from this node, and that the node
-    /// has caught up since its start.
-    pub fn check_readiness(&self, partitions: u32) -> Result<(), NotReady> {
-        self.check_serving(partitions)?;
+    /// Checks that the cluster's `partitions` would accept a new invocation from this node, and that the node has caught
+    /// up since its start.
+    pub fn check_readiness(&self, partitions: u32, scope: ReadyScope) -> Result<(), NotReady> {
+        self.check_serving(partitions, scope)?;
         self.check_caught_up(partitions)?;
         self.check_progress()
     }
@@ -127,14 +138,21 @@ impl Cluster {
     #[cfg(feature = "testing")]
     #[doc(hidden)]
     pub fn check_ready(&self, partitions: u32) -> Result<(), String> {
-        self.check_readiness(partitions).map_err(|reason| reason.to_string())
+        self.check_readiness(partitions, ReadyScope::All).map_err(|reason| reason.to_string())
     }
 
-    fn check_serving(&self, partitions: u32) -> Result<(), NotReady> {
+    fn check_serving(&self, partitions: u32, scope: ReadyScope) -> Result<(), NotReady> {
         let all = || (0..partitions).map(PartitionId);
-        let stopped = self.availability(all()).iter().filter(|(_, state)| !state.serves).count();
-        if stopped > 0 {
-            return Err(NotReady::NoQuorum { stopped, partitions });
+        let mut stopped = self.availability(all());
+        stopped.retain(|(_, state)| !state.serves);
+        let is_excused = || {
+            let lacks_quorum = |state: &Availability| state.voters > 0 && state.reachable <= state.voters / 2;
+            stopped.len() < all().len()
+                && stopped.iter().all(|(_, state)| lacks_quorum(state))
+                && self.availability([PartitionId::META].into_iter()).iter().all(|(_, meta)| meta.serves)
+        };
+        if !(stopped.is_empty() || scope == ReadyScope::Partial && is_excused()) {
+            return Err(NotReady::NoQuorum { stopped: stopped.len(), partitions });
         }
         match all().filter(|id| self.full_node(*id).is_some()).count() {
             0 => Ok(()),
@@ -158,7 +176,7 @@ mod tests {
     /// Returns the view of n1 in a cluster of three nodes with one partition.
     fn led_by(leader: u32) -> Cluster {
         let cluster = Cluster::new(NodeId(1));
-        assert!(cluster.check_serving(1).is_err());
+        assert!(cluster.check_serving(1, ReadyScope::All).is_err());
         (1..=3).for_each(|node| report(&cluster, node, node == leader));
         cluster
     }
@@ -168,10 +186,35 @@ mod tests {
         for leader in 1..=3 {
             let cluster = led_by(leader);
             cluster.silent(NodeId(2));
-            assert_eq!(cluster.check_serving(1), Ok(()));
+            assert_eq!(cluster.check_serving(1, ReadyScope::All), Ok(()));
             cluster.silent(NodeId(3));
-            assert!(cluster.check_serving(1).unwrap_err().to_string().contains("1 of 1 partitions"));
+            assert!(cluster.check_serving(1, ReadyScope::All).unwrap_err().to_string().contains("1 of 1 partitions"));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn partial_readiness_excuses_only_partitions_without_a_quorum() {
+        let cluster = Cluster::new(NodeId(1));
+        let lead = |node, groups: &[(u32, &[u64])]| {
+            let replicas = groups.iter().map(|(partition, voters)| {
+                let members = Some(Members { voters: voters.to_vec(), ..Members::default() });
+                ReplicaStatus { partition: *partition, term: 1, leads: true, members, ..ReplicaStatus::default() }
+            });
+            cluster.record_status(NodeId(node), NodeStatus { replicas: replicas.collect(), ..NodeStatus::default() });
+        };
+        let passes = |scope| cluster.check_serving(2, scope).is_ok();
+        lead(1, &[(0, &[1, 2, 4]), (PartitionId::META.0, &[1, 2, 3, 4, 5])]);
+        lead(4, &[(1, &[3, 4, 5])]);
+        [2, 3, 5].into_iter().for_each(|node| lead(node, &[]));
+
+        tokio::time::advance(ELECTION_MAX).await;
+        lead(1, &[(0, &[1, 2, 4]), (PartitionId::META.0, &[1, 2, 3, 4, 5])]);
+        [2, 3, 5].into_iter().for_each(|node| lead(node, &[]));
+        assert!(!passes(ReadyScope::Partial), "other nodes may reach the leader");
+        cluster.silent(NodeId(5));
+        assert!(passes(ReadyScope::Partial) && !passes(ReadyScope::All));
+        cluster.silent(NodeId(3));
+        assert!(!passes(ReadyScope::Partial), "this node is with the minority");
     }
 
     #[tokio::test(start_paused = true)]
@@ -180,10 +223,10 @@ mod tests {
         for is_ready in [true, false] {
             tokio::time::advance(ELECTION_MAX / 2).await;
             report(&cluster, 3, false);
-            assert_eq!(cluster.check_serving(1).is_ok(), is_ready);
+            assert_eq!(cluster.check_serving(1, ReadyScope::All).is_ok(), is_ready);
         }
         report(&cluster, 3, true);
-        assert_eq!(cluster.check_serving(1), Ok(()));
+        assert_eq!(cluster.check_serving(1, ReadyScope::All), Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
@@ -217,7 +260,7 @@ mod tests {
         for (leader, is_ready) in [(1, false), (2, true)] {
             let cluster = led_by(leader);
             cluster.set_space(DiskSpace { free: 1, reserve: 100, total: 400 });
-            assert_eq!(cluster.check_serving(1).is_ok(), is_ready);
+            assert_eq!(cluster.check_serving(1, ReadyScope::All).is_ok(), is_ready);
         }
     }
 }

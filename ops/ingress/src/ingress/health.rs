@@ -1,5 +1,6 @@
 //! Answers the probes of load balancers and orchestrators. They need no token.
 
+use abide_engine::cluster::ReadyScope;
 use abide_engine::health::Phase;
 use abide_model::batch::FOUNDED_HEADER;
 use http::{Method, StatusCode};
@@ -28,7 +29,7 @@ impl IngressState {
     /// Succeeds only if every partition would accept an invocation from this node.
     pub(super) fn readiness_check(&self, routed: &RoutedRequest<'_>) -> Result<BufferedResponse, IngressError> {
         self.check_probe(routed)?;
-        self.engine.check_readiness().map_err(IngressError::Unavailable)?;
+        self.engine.check_readiness(ReadyScope::All).map_err(IngressError::Unavailable)?;
         Ok(answer::empty(StatusCode::OK))
     }
 

@@ -114,7 +114,7 @@ spec:
             periodSeconds: 2
             failureThreshold: 300
           readinessProbe:
-            httpGet: { path: /ready, port: admin, scheme: {{ upper $scheme }} }
+            httpGet: { path: "/ready?partial=true", port: admin, scheme: {{ upper $scheme }} }
             periodSeconds: 2
             timeoutSeconds: 2
           livenessProbe:
