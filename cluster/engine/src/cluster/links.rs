@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::wire::{LinkReport, LinkStatus, NodeStatus};
 use super::{Cluster, LastStatus, SILENCE_MAX};
 
-/// Time for which a link must stay broken. After a crash or a restart, the nodes disagree for a shorter time.
+/// Time for which a link must stay broken. The other nodes count a vanished one as running for about a second longer.
 const BROKEN_TIME_MIN: Duration = Duration::from_secs(2);
 /// Time for which a repaired link must work before its node leads again.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
@@ -127,7 +127,10 @@ impl Cluster {
         let heard = || peers.iter().filter(|(_, report)| report.is_alive(now));
         // Builds up to level 14 report no links.
         let hears_this_node = |status: &NodeStatus| status.links.is_none() || status.link_to(own).is_some();
-        let is_linked = |node: NodeId| heard().any(|(peer, report)| *peer == node && hears_this_node(&report.status));
+        let is_linked = |node: NodeId| {
+            let is_current = |report: &LastStatus| report.is_alive(now) && report.silent(now) < OUTAGE_TIME_MIN;
+            peers.get(&node).is_some_and(|report| is_current(report) && hears_this_node(&report.status))
+        };
         let is_running = |node: NodeId| heard().any(|(_, report)| report.status.link_to(node).is_some());
         // A restarted node reports before its new address resolves everywhere. It needs no link until it leads.
         let is_idle = |node: NodeId| {
