@@ -14,6 +14,9 @@
 //! | `memory` | finds the call that makes the process grow |
 //! | `silent` | lists the steps that make no progress |
 //! | `warnings` | limits the log lines of each handler |
+//!
+//! A hold keeps code from starting, but drops no stored work, because that work was acknowledged. The engine refuses
+//! calls, the driver keeps due attempts, and activations leave their mailboxes alone.
 
 mod blocking;
 mod crashes;

@@ -12,6 +12,16 @@
 //! The state and the rules live in seven components. Each receives shared handles through its constructor and earlier
 //! components as arguments: `disk`, `replicas`, `attempts`, `requests`, `handovers`, `peers` and `due`. This
 //! file holds the order of a pass and routes inputs and outputs between them.
+//!
+//! | component | duty |
+//! |---|---|
+//! | disk | log batches, the shared log and its thread, disk health |
+//! | replicas | local replicas: leadership, read rounds, checkpoints, snapshots, divergence |
+//! | attempts | held attempts and turns, fair slots, memory budgets, loans to nodes that have the code, attempts that outlast a leadership |
+//! | requests | waiting callers, held reads, copies of retried requests |
+//! | handovers | planned moves of leaders, the active build, the phases of a stop |
+//! | peers | frames, messages to other drivers, status reports, cuts |
+//! | due | ticks, timers, schedules, delayed acknowledgements, the rate of senders |
 
 mod attempts;
 mod builds;

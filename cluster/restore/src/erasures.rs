@@ -1,4 +1,6 @@
 //! Keeps erased data from returning through a backup.
+//!
+//! A restore repeats the erasures that followed its moment.
 
 mod traces;
 

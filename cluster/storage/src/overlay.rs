@@ -6,6 +6,8 @@
 //!
 //! Reads check the rows of recent invocations, the active map, the map sealed by an export, the frozen map and the
 //! store, in this order. The owner bounds memory: it stops accepting commands when [`Overlay::bytes`] is too high.
+//!
+//! At twice its share of the overlay's budget, a driver takes no new work. At three times, it drops appends.
 
 mod entries;
 mod export;

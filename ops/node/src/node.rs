@@ -2,6 +2,25 @@
 //!
 //! A node starts in this order: data directory, databases, handler threads, driver, listeners. It stops in reverse
 //! order, so accepted work is either finished or durable in the log.
+//!
+//! `ARCHITECTURE.md` names the main threads of a node. The archive and fjall have their own workers. These are the
+//! rest:
+//!
+//! | thread | work |
+//! |---|---|
+//! | `abide-stderr` | writes the queued log lines of `serve`, unless standard error is a file |
+//! | `abide-signals` | SIGTERM, SIGINT and SIGHUP in programs that call `serve` |
+//! | `abide-sweep` | removes old generations, per driver |
+//! | `abide-read` | reads ahead while the disk is cold; up to 8 per driver, started on demand |
+//! | `abide-project` | the projections of a node, and their connections to Postgres |
+//! | `abide-kafka` | one per subscription that the node reads, beside the threads of librdkafka |
+//! | `abide-reclaim` | frees the replaced files and memtables of a store; started on demand |
+//! | `abide-compact` | rewrites both stores while a compaction runs |
+//! | `abide-aside` | slow keys and handlers, and user code that checks a request; started on demand |
+//! | `abide-step` | one per running closure of `run_blocking` |
+//! | `abide-watchdog`, `abide-crashes` | samples the markers; two threads that report the end of the process |
+//! | `abide-sql`, `abide-sql-scan`, `abide-otlp` | one per query, one per table scan, and the export of spans |
+//! | `abide-blocking` | scans and file access of the tokio runtimes; started on demand |
 
 mod backups;
 mod certificates;

@@ -1,4 +1,15 @@
 //! State of objects: every field of the struct is stored under its serde name, as JSON.
+//!
+//! A build keeps the fields that it does not know, because old code meets new state after a rollback or beside a canary
+//! (decision 0039). A write passes these modules:
+//!
+//! | module | duty |
+//! |---|---|
+//! | `writer` | changes only the fields that the handler changed |
+//! | `upgrade` | stores defaults and migrations with the first write |
+//! | `readers` | records which code can read the result |
+//! | `read_back` | refuses a value that cannot load, unless `json::proof` covers its type |
+//! | `reuse` | keeps the earlier JSON of a large field that still matches |
 
 mod assumed;
 pub(crate) mod baseline;

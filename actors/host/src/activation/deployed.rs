@@ -9,6 +9,8 @@
 //! | the mailbox gets an entry, or a call arrives that cannot wait in memory | enter the mailbox, in order |
 //! | the state is loaded again | run after the load |
 //! | the node loses the partition | are refused, so their callers retry at the next leader |
+//!
+//! A shared turn gets committed state from the driver instead.
 
 use std::collections::VecDeque;
 use std::rc::Rc;

@@ -15,6 +15,8 @@
 //! Nothing else may end a part that awaits its successor, because the successor may have committed.
 //!
 //! The restore of an object reserves its values like a turn. It has no successor, and fails at a rival's reservation.
+//!
+//! All transactions take their keys in the same order, so they cannot wait for each other in a cycle (decision 0036).
 
 use abide_model::authorization::ResultOwner;
 use abide_model::command::{Control, Form, OutboxBody, Outcome, OutcomeKind, Sink, Target, Turn, Verb};

@@ -1,4 +1,7 @@
 //! Routes messages to other invocations: directly within this partition, otherwise through the outbox.
+//!
+//! A message is part of its sender's commit, and the receiving partition deduplicates it by its number. Handlers
+//! therefore need no deduplication of their own.
 
 use abide_model::command::{OutboxBody, OutboxMessage, Verb};
 use abide_model::effect::{Answer, Effect};

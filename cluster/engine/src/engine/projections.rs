@@ -8,6 +8,9 @@
 //! | `retry` | reads the rows that the sink has refused again |
 //! | `upkeep` | the tasks of a whole projection: its views, and its idle periods |
 //! | `board` | the progress of this node's tasks, and the reports of all nodes |
+//!
+//! A sink stores its position in the same commit as its rows, so a crash neither loses nor repeats a change (decision
+//! 0037).
 
 mod batch;
 mod board;

@@ -4,6 +4,9 @@
 //! affect it. A subscriber's first result is linearizable, which keeps a client that moves between nodes from going
 //! back in time. Subscribers drive the evaluations, so a watch that is not read costs nothing.
 //! [`abide_model::protocol::sharing`] decides which headers keep watches apart.
+//!
+//! A watch sees only committed state, because a client cannot take back a value that a failover drops. A stream is a
+//! watch whose argument is the next index.
 
 mod deployed;
 mod evaluate;

@@ -1,4 +1,6 @@
 //! The backups of a node at its start and its stop.
+//!
+//! A node restores an empty folder. It saves a cut after a restore, and when a single node stops.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

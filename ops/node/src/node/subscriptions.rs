@@ -1,4 +1,6 @@
 //! Runs the Kafka subscriptions whose offsets this node's partitions store, and reports their state.
+//!
+//! A leader without the feature `kafka` stores that as the last error of its sources.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

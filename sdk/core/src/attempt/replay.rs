@@ -1,4 +1,7 @@
 //! State shared by an attempt's operations: the journal left to replay, the issued commands and the awaited results.
+//!
+//! A step whose result has committed never runs again, because its effect may be a payment. A replay compares the
+//! journaled values in the types of the current code.
 
 mod acquires;
 mod borrows;

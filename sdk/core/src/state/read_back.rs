@@ -1,4 +1,6 @@
 //! Decodes the fields that are about to be stored. After a turn, the copies take their places in the struct.
+//!
+//! An object with `bind_prepared` loads again instead.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
