@@ -1,6 +1,6 @@
 //! Predicts the rate of three-step flows on three large nodes, from measurements on this machine.
 //!
-//! `ops/manual/src/reference/benchmarks.md#prediction` states the model and its assumptions.
+//! `benches/README.md` states the model and its assumptions.
 
 use std::io::Write as _;
 use std::time::Duration;
