@@ -2,6 +2,8 @@
 //!
 //! A direct call is checked on the state that it would run on, so an allowed turn needs no other message. A stored
 //! invocation is checked again when it starts, because earlier ones may have changed the object's owner.
+//!
+//! A turn that a node retries after a failover is checked before it is stored, and again when it starts.
 
 use abide_model::authorization::{AccessOperation, ResultOwner};
 use abide_model::command::{Access, Invoke, Outcome, OutcomeKind, Target};

@@ -17,6 +17,18 @@
 //!
 //! A hold keeps code from starting, but drops no stored work, because that work was acknowledged. The engine refuses
 //! calls, the driver keeps due attempts, and activations leave their mailboxes alone.
+//!
+//! These corners remain:
+//!
+//! | case | result |
+//! |---|---|
+//! | a send through the in-process client | decodes its argument on the caller's thread, which is not watched |
+//! | a failed allocation | accuses the call that made it, even if other code has taken the memory |
+//! | two kills within ten minutes | look like the OOM killer if the same handler was filling the memory both times |
+//! | the first OOM kill by a service's handler | counts towards `handlers.quarantine_keys_max` |
+//! | a call that is stuck outside of a turn's own code | can run again after it has returned, but commits once |
+//! | a blocked thread with running flows of deployments | is replaced only when its running steps are repeated |
+//! | a repeat for another caller's result, or under `handlers.paused` | gets 503 instead of the stored result |
 
 mod blocking;
 mod crashes;

@@ -3,6 +3,8 @@
 //! An unfinished invocation has one row of [`Journals`] per entry. A small journal moves into its
 //! [`CompletionRow`](crate::table::CompletionRow) at the end, usually before a checkpoint has written those rows. It
 //! stays encoded there, so lists and lookups of results do not decode its entries.
+//!
+//! One command removes a whole journal, so its work grows with the journal.
 
 use bytes::Bytes;
 use prost::Message;

@@ -1,4 +1,7 @@
 //! The retries of a native flow's steps. They outlast the attempts of the flow, so each step keeps its own schedule.
+//!
+//! Steps beyond the first 1,000 form groups of neighbours with equal counts. A group waits for its longest delay, and a
+//! crash can lose its latest failure.
 
 use prost::Message;
 

@@ -2,6 +2,8 @@
 //!
 //! The meta group stores the definitions. A *source* is one topic partition of one subscription. Its *home* partition
 //! stores its offset, in the same commit as the invocations ([`Ingest`]).
+//!
+//! The offsets of a deleted subscription stay, in one small row per source.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,7 @@
 //! One attempt, as the host polls it.
+//!
+//! Its memory is bounded by 4 MiB of uncommitted messages, 1 MiB of queued ones and an HTTP/2 window of 2 MiB. A larger
+//! message is always read whole.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::task::{Context, Poll};

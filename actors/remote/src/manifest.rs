@@ -1,4 +1,6 @@
 //! Validates a deployment's manifest (service protocol §1.2) and converts it into service descriptors.
+//!
+//! A flow keeps its protocol version where that decides its random seed, which the SDK chooses in version 5.
 
 mod ignored;
 mod turns;

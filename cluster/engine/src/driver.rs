@@ -17,7 +17,7 @@
 //! |---|---|
 //! | disk | log batches, the shared log and its thread, disk health |
 //! | replicas | local replicas: leadership, read rounds, checkpoints, snapshots, divergence |
-//! | attempts | held attempts and turns, fair slots, memory budgets, loans to nodes that have the code, attempts that outlast a leadership |
+//! | attempts | held attempts and turns, slots, memory budgets, loans, attempts that outlast a leadership |
 //! | requests | waiting callers, held reads, copies of retried requests |
 //! | handovers | planned moves of leaders, the active build, the phases of a stop |
 //! | peers | frames, messages to other drivers, status reports, cuts |

@@ -1,4 +1,6 @@
 //! Keeps the options, owner, rights, comments, triggers and rules of a view across a change of its query.
+//!
+//! If the node cannot act as the grantor of a right, the owner grants it.
 
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};

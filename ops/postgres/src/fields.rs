@@ -1,4 +1,6 @@
 //! The fields of a Rust type, and their types in Postgres.
+//!
+//! The members of a flattened field get their types from their default values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,4 +1,8 @@
 //! Finds and lists the rows that a user's index, constraint or trigger refuses.
+//!
+//! Each partition retries up to 250 rows at a time. Some refused deletions need a reset instead: those after 10,000
+//! refusals in one batch, entries under a former `Postgres::name`, and entries whose object has no row and a key of 64
+//! bytes or more.
 
 use std::ops::Range;
 

@@ -1,4 +1,16 @@
 //! The resources that one query may use.
+//!
+//! The limit on memory also applies separately to windows, and to the texts that a query computes per batch of 512
+//! rows.
+//!
+//! | item | estimate |
+//! |---|---|
+//! | a value | the largest allowed one shrinks in proportion when a query selects more than four columns |
+//! | a window | all its input rows and about 80 bytes for each, whatever its frame |
+//! | a function that can repeat a text, such as `first_value` or `max` | its largest argument for every row |
+//! | `regexp_count`, `regexp_instr` | one text of 256 KiB fits into a batch, or 512 of 11 KiB |
+//! | the same with a constant pattern without an unescaped `*`, `+` or `{` | longer texts fit |
+//! | a regular expression that depends on the row | 2.5 MiB for each different pattern in a batch |
 
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;

@@ -2,6 +2,8 @@
 //!
 //! Most schemas name only their outermost type, so copies are recognized by their shape. Types with different declared
 //! names stay apart.
+//!
+//! A reference that does not resolve within its schema allows any value.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,4 +1,7 @@
 //! Counts the steps that were cut off, for the metrics and the list of problems.
+//!
+//! During a stop, a shared flow also ends its steps at a notification if another build has changed its collections.
+//! Such steps count as `stopped`.
 
 use std::collections::BTreeMap;
 

@@ -6,6 +6,10 @@
 //!
 //! A life can end between the load of a shared flow and its next append. A trusted one therefore reports the number
 //! that it has loaded. If there is none yet, it requests one with an empty append, and starts again.
+//!
+//! A trusted shared flow belongs to the life that it starts on. On a key without state, it belongs to the first one
+//! that it resumes on, or that one of its recorded operations meets. A trusted or shared flow also belongs to the life
+//! in which a signal arrives, even before the flow starts.
 
 use abide_model::authorization::ResultOwner;
 use abide_model::command::Target;

@@ -12,6 +12,9 @@
 //! | a restore must reserve unique values, and the holder is a turn that has not started | the restore |
 //! | a waiting invocation leaves | unchanged; the empty slot is skipped later |
 //! | the holder leaves | the oldest invocation of the highest priority, or none |
+//!
+//! Consecutive edits of an object run in one command, which also skips the cancelled invocations before the next
+//! holder. Such a command therefore grows with the mailbox.
 
 use abide_model::command::{Form, Outcome, Priority, Target};
 use abide_model::effect::{Effect, Work};

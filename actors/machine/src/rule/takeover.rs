@@ -3,6 +3,9 @@
 //! From [`level::PORTIONED_TAKEOVER`] on, one command handles a portion of each table. [`Takeovers`] stores the
 //! positions, and each `FireTimers` continues from there. New requests run meanwhile, so later portions skip the work
 //! that this leader has already begun.
+//!
+//! A new leader also sends the stored messages for other partitions in windows of 256 or 8 MiB, one per
+//! acknowledgement.
 
 use abide_model::command::{Form, Priority};
 use abide_model::effect::Effect;

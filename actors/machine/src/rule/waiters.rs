@@ -4,6 +4,8 @@
 //!   repeats its requests, so a changed limit applies although no new flow arrives. An unchanged request keeps its place
 //!   in the queue.
 //! - Invocations that wait for code, since [`level::CODE_WAKES`].
+//!
+//! A new leader wakes up to 128 flows that wait for permits in each 100 ms. Free permits go to those that wake first.
 
 use abide_model::id::{InvocationId, Millis};
 use abide_model::level;

@@ -1,4 +1,6 @@
 //! Compares the parts of two builds that other programs query: public indexes, anonymous reads and projected columns.
+//!
+//! Earlier releases do not publish their public indexes and columns, so those are not compared.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,9 @@
 //! Compares the new build with the running one. Both serve requests during a rolling deploy, and after a rollback the
 //! running build meets everything that the new one has written.
+//!
+//! The running node publishes the structure of its state, entry and argument types, and the `cx` calls in the text of
+//! its flows. That structure cannot distinguish the name of a variant from its aliases, so a new alias counts as a
+//! risk.
 
 mod shapes;
 

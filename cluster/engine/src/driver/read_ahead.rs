@@ -9,6 +9,9 @@
 //! | a request of a caller or an activation, for a key with waiting requests | waits after them |
 //! | an append of a running flow | passes, because the machine has already ordered its invocation |
 //! | a new log entry | its rows are read while it commits, except for large fields that a recent entry has needed |
+//!
+//! The driver still reads from the cold disk for timers, expiries, resumed flows and stored results, and for an entry
+//! that commits before its objects are read.
 
 mod readers;
 

@@ -1,6 +1,9 @@
 //! Pauses and resumes handlers, and lists the holds and slow calls of all nodes.
 //!
 //! The meta group stores pauses and quarantines. Other holds belong to one process, which reports them in its status.
+//!
+//! A restarted node waits for the latest holds for 5 s from its first leadership. If the meta group has no quorum, it
+//! then warns and obeys those that it knows.
 
 mod keeper;
 

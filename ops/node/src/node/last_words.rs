@@ -3,6 +3,8 @@
 //! The guilty thread waits in [`abide_fatal`] while consensus continues. One thread writes the crash file without
 //! allocating. Another commits the quarantine and hands the leaderships over. If that one blocks, the process ends
 //! at the deadline, and its next start reads the file.
+//!
+//! The deadline is 2 s. After a segmentation fault, only the next start reports the call.
 
 use std::io;
 use std::sync::mpsc::{SyncSender, sync_channel};

@@ -2,6 +2,9 @@
 //!
 //! The planner replaces each alias, column number and window name with its expression, and repeats expressions in
 //! grouping sets.
+//!
+//! The copies may have 131,072 terms. Among the tuples in comparisons and `IN`, only the widest counts towards the
+//! product of columns. An array type cannot have a size.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;

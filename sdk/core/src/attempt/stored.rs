@@ -2,6 +2,8 @@
 //!
 //! An attempt reads such a journal once to learn its structure, and keeps only the small entries. It reads each large
 //! entry again when replay reaches it.
+//!
+//! This applies to journals above 1 MiB.
 
 use std::collections::BTreeMap;
 use std::fmt;

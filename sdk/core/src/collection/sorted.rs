@@ -1,6 +1,8 @@
 //! Reads a range of a map whose key type does not sort like its stored keys.
 //!
 //! Each pass reads whole groups and sorts them. A group that exceeds the memory of a pass takes several passes.
+//!
+//! A pass holds up to 32 MiB of entries.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, RangeBounds};

@@ -2,6 +2,8 @@
 //!
 //! Signals, awakeables, promises and the results of calls need no `Serialize`. The type of a missing member is then
 //! the only hint: the default of a UUID or a time is rarely constant, while that of a text or a number nearly always is.
+//!
+//! The warning misses members that serde hides, as with `tag`, `flatten` or `with`.
 
 use std::any::{TypeId, type_name};
 use std::cell::RefCell;

@@ -1,4 +1,14 @@
 //! Decides whether a changed JSON object still stands for the value that owned its unknown members.
+//!
+//! The manual promises nothing for a changed variant of an enum. The first row that fits applies:
+//!
+//! | the unknown member is in | a write |
+//! |---|---|
+//! | a changed struct in the variant of the object's `Default` | keeps it |
+//! | a changed variant of an untagged or internally tagged enum, and not in a nested struct | keeps it |
+//! | any other changed variant | drops it, unless the `Default` has a like struct at the same JSON path |
+//!
+//! `Draft(Page)` and `Live(Page)` with `tag` and `content` are such an exception.
 
 use std::ops::Deref;
 

@@ -1,6 +1,8 @@
 //! Records which code can read an object after `migrate` or `removed`, and keeps other code from loading it.
 //!
 //! Builds have no order, so the record names fields instead of versions (decision 0039).
+//!
+//! A message that waits for other code is retried by each new leader, and at growing intervals of up to a minute.
 
 use std::collections::BTreeSet;
 

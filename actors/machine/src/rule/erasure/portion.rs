@@ -2,6 +2,9 @@
 //!
 //! Invocations come before the data that they write. A scan does not see the writes of its own command, so a phase
 //! that removed anything ends the portion.
+//!
+//! Every erasure reads the type's dead letters, all schedules, all prepared turns and the tenants of rates that have
+//! over 16 words. A tenant matches if it has the key as a word, so `shop-7/bob` matches the key `7`.
 
 use abide_model::command::{ScheduleDefinition, Target};
 use abide_model::effect::Effect;

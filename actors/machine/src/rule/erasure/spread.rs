@@ -9,6 +9,9 @@
 //!
 //! Any other partition holds new transactions with the keys until it has the listeners' markers. Their parts could
 //! otherwise overtake its marker through a third partition, and read the old data.
+//!
+//! A prefix therefore causes one message between each pair of partitions, in each direction. The prefixes of one
+//! handler share them.
 
 use abide_model::command::{Invoke, OutboxBody, OutboxMessage, Outcome, Response, Target};
 use abide_model::erasure::{ErasedCounts, Erasure, ErasureId, ErasureMarker, ErasureMessage, ErasureSpreadRow, erased};

@@ -1,6 +1,8 @@
 //! Ends the postponed transactions with a later part on the keys, before an operator's erasure starts.
 //!
 //! The erasure may reach their first partition last. A try in between would write its old argument to an erased key.
+//!
+//! The counts of the erasure omit these transactions.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,9 @@
 //! Reports the waits that cannot end by themselves: certain and possible deadlocks, and requests for a limit of 0.
+//!
+//! A search starts from the keys with a queue, the full limits, and the oldest suspended flows of each handler. It
+//! skips a limit with more than 1,000 holders. Such a limit counts as stalled if it has waiters and its first 1,000
+//! holders have kept their permits for a minute. A search that reaches its bounds applies that rule to all full limits.
+//! The metric does not count stalled limits.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

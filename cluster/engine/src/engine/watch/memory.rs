@@ -2,6 +2,9 @@
 //!
 //! A subscriber remembers only the hash of its last result. Large results wait for their subscribers in one cache, and
 //! a subscriber that finds its result evicted evaluates the watch again.
+//!
+//! The cache keeps up to 128 MiB of results above 4 KiB. While its client reads, an evaluation counts towards the
+//! window of a response for at most 1 s.
 
 use std::collections::BTreeMap;
 use std::pin::pin;

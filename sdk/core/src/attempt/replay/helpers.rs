@@ -4,6 +4,8 @@
 //! the journal before that gate. A plain method recorded no changes, but a handler or a helper of another name did. The
 //! helper therefore replays a change there only if the journal continues with it, and otherwise leaves it to a later
 //! `.await`.
+//!
+//! The gate has the name `$abide.helper NAME`.
 
 use abide_model::collection::{CollectionChange, CollectionId, WriteEntries};
 use abide_model::protocol::Code;
