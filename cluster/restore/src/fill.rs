@@ -109,7 +109,9 @@ impl Report {
         if let Some(replayed) = &self.replayed {
             return (replayed.until, replayed.until);
         }
-        let time = |one: &Restored| if one.is_behind_log || one.may_lag { one.log_time } else { one.created_at };
+        // A cut is complete at its own time, whereas the log time of an idle partition is much older.
+        let is_old_copy = |one: &Restored| one.may_lag || (one.is_behind_log && self.cut.is_none());
+        let time = |one: &Restored| if is_old_copy(one) { one.log_time } else { one.created_at };
         let times = || self.partitions.iter().map(time);
         (times().min().unwrap_or_default(), times().max().unwrap_or_default())
     }

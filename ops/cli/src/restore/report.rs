@@ -501,6 +501,8 @@ mod tests {
         assert!(describe(&without_meta, &args, now, &style).contains("tokens and audit log are lost"));
         let behind = Report { partitions: vec![Restored { is_behind_log: true, ..restored(1, 99) }], ..report.clone() };
         assert!(describe(&behind, &args, now, &style).contains("The continuous backup has later changes of p1,"));
+        let cut = Report { cut: Some(1), ..behind };
+        assert_eq!(cut.span().0, cut.partitions[0].created_at);
         let survivor = Report { partitions: vec![Restored { may_lag: true, ..restored(1, 99) }], ..report.clone() };
         assert!(describe(&survivor, &args, now, &style).contains("00:00:00.089Z (19675d ago) may be lost."));
         let document = render(&report, now);
