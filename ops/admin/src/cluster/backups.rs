@@ -85,8 +85,9 @@ fn log_problems(view: &ClusterView) -> Vec<Problem> {
     // A new window starts with the age of the last cut.
     if coverage.lag.min(coverage.age) > LOG_LAG_MAX {
         let cause = format!("the continuous backup lacks the last {}", span(coverage.lag));
-        let action = "check that the nodes can write to the store at `snapshot.to` with their `snapshot.key`, and that \
-                      every partition has a leader; see their logs and operate/continuous-backup.md";
+        let action = "check that the nodes can write to the store at `snapshot.to` with their `snapshot.key`, that no \
+                      rule expires its objects, and that every partition has a leader; see their logs and \
+                      operate/continuous-backup.md";
         found.push(Problem::new(Severity::Bad, Vec::new(), cause).with_action(action));
     }
     if coverage.age > FIRST_CUT_MAX && coverage.ranges.last().is_none_or(|range| !range.is_open) {

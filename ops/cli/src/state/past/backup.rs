@@ -108,7 +108,8 @@ impl ContinuousLog {
         let cuts = repository.cuts().await?;
         let ranges = repository.seen_at(now()).log_ranges(&cuts).await?;
         if ranges.is_empty() {
-            let message = "the store has no continuous backup of this cluster; set `snapshot.window` to start one";
+            let message = "the store has no continuous backup of this cluster; set `snapshot.window`, and let no rule \
+                           expire its objects";
             return Err(CliError::Offline { message: message.to_owned(), code: "RS002" });
         }
         let cut_times = cuts.all_whole().iter().map(|cut| cut.ended_at).collect();
