@@ -51,10 +51,7 @@ pub fn due_invocations(
     let reads_holders = !long_queues.is_empty() && has_blocking(view, service)?;
     for (key, length) in long_queues {
         let object = ObjectId { service: service.to_owned(), key };
-        // Only a blocked key lets its queue grow this far. The other keys must not wait while it drains.
-        let was_blocked = length > limit.saturating_add(limit / 4);
-        let is_blocked =
-            was_blocked || held_keys.contains(&object.key) || (reads_holders && holder_blocks(view, &object)?);
+        let is_blocked = held_keys.contains(&object.key) || (reads_holders && holder_blocks(view, &object)?);
         count += if is_blocked { length.div_ceil(BLOCKED_PER_COUNT) } else { length };
     }
     Ok(count)
@@ -116,25 +113,18 @@ mod tests {
     #[test]
     fn queue_of_a_blocked_key_counts_in_part_and_others_fully() {
         for (status, held_keys, expected) in [
-            (Status::BackingOff(1), vec![], 600),
-            (Status::Paused(Empty {}), vec![], 600),
-            (Status::Suspended(Awaiting::default()), vec![], 600),
-            (Status::Queued(Empty {}), vec!["a".to_owned()], 600),
-            (Status::Queued(Empty {}), vec![], 3_700),
-            (Status::Running(Empty {}), vec![], 3_700),
+            (Status::BackingOff(1), vec![], 700),
+            (Status::Paused(Empty {}), vec![], 700),
+            (Status::Suspended(Awaiting::default()), vec![], 700),
+            (Status::Queued(Empty {}), vec!["a".to_owned()], 700),
+            (Status::Queued(Empty {}), vec![], 6_900),
+            (Status::Running(Empty {}), vec![], 6_900),
         ] {
             let mut rows = MemoryView::default();
-            add_queue(&mut rows, "a", status.clone(), 3_200);
+            add_queue(&mut rows, "a", status.clone(), 6_400);
             add_queue(&mut rows, "b", Status::Running(Empty {}), 500);
             assert_eq!(due_invocations(&rows, "Tally", "add", &held_keys, 4_096).unwrap(), expected, "{status:?}");
         }
-    }
-
-    #[test]
-    fn long_queue_of_a_repaired_key_counts_in_part() {
-        let mut rows = MemoryView::default();
-        add_queue(&mut rows, "a", Status::Running(Empty {}), 64_000);
-        assert_eq!(due_invocations(&rows, "Tally", "add", &[], 4_096).unwrap(), 2_000);
     }
 
     #[test]
