@@ -20,6 +20,8 @@ use super::{Cluster, LastStatus, SILENCE_MAX};
 
 /// Time for which a link must stay broken. The other nodes count a vanished one as running for about a second longer.
 const BROKEN_TIME_MIN: Duration = Duration::from_secs(2);
+/// Age from which a report does not prove that its sender hears a node. The sender may have vanished too.
+const WITNESS_AGE_MAX: Duration = Duration::from_millis(500);
 /// Time for which a repaired link must work before its node leads again.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 /// Silence from which the other nodes have elected new leaders.
@@ -131,7 +133,8 @@ impl Cluster {
             let is_current = |report: &LastStatus| report.is_alive(now) && report.silent(now) < OUTAGE_TIME_MIN;
             peers.get(&node).is_some_and(|report| is_current(report) && hears_this_node(&report.status))
         };
-        let is_running = |node: NodeId| heard().any(|(_, report)| report.status.link_to(node).is_some());
+        let witnesses = || heard().filter(|(_, report)| report.silent(now) < WITNESS_AGE_MAX);
+        let is_running = |node: NodeId| witnesses().any(|(_, report)| report.status.link_to(node).is_some());
         // A restarted node reports before its new address resolves everywhere. It needs no link until it leads.
         let is_idle = |node: NodeId| {
             let recent = peers.get(&node).filter(|report| report.silent(now) < SILENCE_MAX);

@@ -78,6 +78,15 @@ async fn node_that_vanishes_twice_flaps_and_breaks_no_link() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn nodes_that_vanish_in_turn_break_no_link() {
+    let mesh = Mesh::new();
+    mesh.run(1, |_| Some(1)).await;
+    mesh.run(2, |ends| (!ends.contains(&1)).then_some(1)).await;
+    mesh.run(4, |_| None).await;
+    assert!(mesh.yielding().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
 async fn node_is_distant_only_compared_to_the_others() {
     let mesh = Mesh::new();
     mesh.run(2, |_| Some(40)).await;
