@@ -17,11 +17,12 @@ use super::wire::{FollowerStatus, ReplicaStatus};
 use super::{Cluster, NotReady, Route, node_of};
 
 impl Cluster {
-    /// Checks that this node holds the votes that the groups need from it, and that its voters have caught up.
+    /// Checks that this node holds the votes that the groups need from it, and that its voters have caught up. The
+    /// `excused` groups have no quorum, so no replica can catch up in them.
     ///
     /// # Errors
     /// Returns the reason, which names no nodes.
-    pub(crate) fn check_caught_up(&self, partitions: u32) -> Result<(), NotReady> {
+    pub(crate) fn check_caught_up(&self, partitions: u32, excused: &[PartitionId]) -> Result<(), NotReady> {
         if self.0.has_caught_up.load(Ordering::Relaxed) {
             return Ok(());
         }
@@ -42,12 +43,12 @@ impl Cluster {
                 leaders.get(partition).is_some_and(|leader| self.serves_group(leader, voters_needed, &predecessors))
             };
             let groups = (0..partitions).map(PartitionId).chain([PartitionId::META]);
-            let waiting = groups.filter(|partition| !is_served(partition)).count();
+            let waiting = groups.filter(|partition| !is_served(partition) && !excused.contains(partition)).count();
             if waiting > 0 {
                 return Err(NotReady::CatchingUp { waiting, groups: partitions + 1 });
             }
         }
-        self.0.has_caught_up.store(true, Ordering::Relaxed);
+        self.0.has_caught_up.fetch_or(excused.is_empty(), Ordering::Relaxed);
         Ok(())
     }
 
@@ -127,7 +128,7 @@ mod tests {
             ..NodeRow::default()
         };
         let cluster = Cluster::new(NodeId(addresses.len() as u32));
-        assert!(cluster.check_caught_up(1).unwrap_err().to_string().contains("tables"));
+        assert!(cluster.check_caught_up(1, &[]).unwrap_err().to_string().contains("tables"));
         let nodes = (1..).map(NodeId).zip(addresses.iter().map(row)).collect();
         cluster.set_wanted(Wanted { nodes, ..Wanted::default() });
         cluster.record_status(NodeId(2), NodeStatus::default());
@@ -148,7 +149,7 @@ mod tests {
         };
         let replicas = [PartitionId(0), PartitionId::META].map(lead).into();
         cluster.record_status(NodeId(1), NodeStatus { replicas, ..NodeStatus::default() });
-        cluster.check_caught_up(1).is_ok()
+        cluster.check_caught_up(1, &[]).is_ok()
     }
 
     #[tokio::test(start_paused = true)]

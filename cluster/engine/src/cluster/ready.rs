@@ -118,8 +118,8 @@ impl Cluster {
     /// Checks that the cluster's `partitions` would accept a new invocation from this node, and that the node has caught
     /// up since its start.
     pub fn check_readiness(&self, partitions: u32, scope: ReadyScope) -> Result<(), NotReady> {
-        self.check_serving(partitions, scope)?;
-        self.check_caught_up(partitions)?;
+        let excused = self.check_serving(partitions, scope)?;
+        self.check_caught_up(partitions, &excused)?;
         self.check_progress()
     }
 
@@ -141,23 +141,38 @@ impl Cluster {
         self.check_readiness(partitions, ReadyScope::All).map_err(|reason| reason.to_string())
     }
 
-    fn check_serving(&self, partitions: u32, scope: ReadyScope) -> Result<(), NotReady> {
+    /// Returns the stopped partitions that `scope` excuses.
+    fn check_serving(&self, partitions: u32, scope: ReadyScope) -> Result<Vec<PartitionId>, NotReady> {
         let all = || (0..partitions).map(PartitionId);
-        let mut stopped = self.availability(all());
-        stopped.retain(|(_, state)| !state.serves);
+        let stopped = self.availability(all()).into_iter().filter(|(_, state)| !state.serves);
+        let stopped: Vec<PartitionId> = stopped.map(|(id, _)| id).collect();
         let is_excused = || {
-            let lacks_quorum = |state: &Availability| state.voters > 0 && state.reachable <= state.voters / 2;
             stopped.len() < all().len()
-                && stopped.iter().all(|(_, state)| lacks_quorum(state))
+                && stopped.iter().all(|id| self.lacks_quorum(*id))
                 && self.availability([PartitionId::META].into_iter()).iter().all(|(_, meta)| meta.serves)
         };
         if !(stopped.is_empty() || scope == ReadyScope::Partial && is_excused()) {
             return Err(NotReady::NoQuorum { stopped: stopped.len(), partitions });
         }
         match all().filter(|id| self.full_node(*id).is_some()).count() {
-            0 => Ok(()),
+            0 => Ok(stopped),
             full => Err(NotReady::DiskFull { full, partitions }),
         }
+    }
+
+    /// Returns whether too many voters are down or have a hung disk.
+    fn lacks_quorum(&self, partition: PartitionId) -> bool {
+        let reported = self.0.leader_reports.all().get(&partition).map(|leader| leader.members.voters.clone());
+        // A node that starts during the outage hears of no leader.
+        let placed = || self.wanted().placements.get(&partition).map(|row| row.replicas.clone());
+        let Some(voters) = reported.or_else(placed) else { return false };
+        let now = Instant::now();
+        let reports = self.all_statuses();
+        let can_vote = |voter: &&u64| {
+            let report = reports.get(&node_of(**voter)).filter(|report| report.is_alive(now));
+            report.is_some_and(|report| Duration::from_millis(report.status.disk_delay_ms) < STALL_MAX)
+        };
+        voters.iter().filter(can_vote).count() <= voters.len() / 2
     }
 }
 
@@ -186,7 +201,7 @@ mod tests {
         for leader in 1..=3 {
             let cluster = led_by(leader);
             cluster.silent(NodeId(2));
-            assert_eq!(cluster.check_serving(1, ReadyScope::All), Ok(()));
+            assert_eq!(cluster.check_serving(1, ReadyScope::All), Ok(Vec::new()));
             cluster.silent(NodeId(3));
             assert!(cluster.check_serving(1, ReadyScope::All).unwrap_err().to_string().contains("1 of 1 partitions"));
         }
@@ -226,7 +241,7 @@ mod tests {
             assert_eq!(cluster.check_serving(1, ReadyScope::All).is_ok(), is_ready);
         }
         report(&cluster, 3, true);
-        assert_eq!(cluster.check_serving(1, ReadyScope::All), Ok(()));
+        assert_eq!(cluster.check_serving(1, ReadyScope::All), Ok(Vec::new()));
     }
 
     #[tokio::test(start_paused = true)]

@@ -39,7 +39,7 @@ pub async fn run(engine: Engine, sender: Arc<dyn FrameSender>, stop: Stop) {
         renew(&engine).await;
         let cluster = engine.cluster();
         // A node may get its first probe long after its start, during an unrelated change of members.
-        let _ = cluster.check_caught_up(engine.partitions());
+        let _ = cluster.check_caught_up(engine.partitions(), &[]);
         let seen = tracker.observe(cluster, Instant::now());
         let returned = returns.observe(cluster, Instant::now());
         if cluster.route(PartitionId::META) != Route::Here {

@@ -1,6 +1,7 @@
 //! Answers the probes of load balancers and orchestrators. They need no token.
 
 use abide_engine::cluster::ReadyScope;
+use abide_engine::delay;
 use abide_engine::health::Phase;
 use abide_model::batch::FOUNDED_HEADER;
 use http::{Method, StatusCode};
@@ -26,10 +27,13 @@ impl IngressState {
         Ok(response)
     }
 
-    /// Succeeds only if every partition would accept an invocation from this node.
+    /// Succeeds only if every partition would accept an invocation from this node, or with `partial=true` every one that has
+    /// a quorum.
     pub(super) fn readiness_check(&self, routed: &RoutedRequest<'_>) -> Result<BufferedResponse, IngressError> {
         self.check_probe(routed)?;
-        self.engine.check_readiness(ReadyScope::All).map_err(IngressError::Unavailable)?;
+        let partial = routed.head.uri.query().and_then(|query| delay::parameter(query, "partial"));
+        let scope = if partial.as_deref() == Some("true") { ReadyScope::Partial } else { ReadyScope::All };
+        self.engine.check_readiness(scope).map_err(IngressError::Unavailable)?;
         Ok(answer::empty(StatusCode::OK))
     }
 
