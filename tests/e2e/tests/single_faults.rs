@@ -120,10 +120,11 @@ fn each_fault_delays_requests_by_at_most_5_s() {
     in_namespaces("each_fault_delays_requests_by_at_most_5_s", async |porcupine| {
         reject_planted_fault(porcupine).await;
         let sizes = told("E2E_NODES").map_or(vec![3, 5], |nodes| vec![nodes]);
-        let names: Option<String> = told("E2E_FAULTS");
-        let is_chosen = |name: String| names.as_ref().is_none_or(|names| names.split(',').any(|chosen| chosen == name));
+        let named = |name: &str| Fault::ALL.into_iter().find(|fault| format!("{fault:?}") == name).expect(name);
+        let faults =
+            told("E2E_FAULTS").map_or(Fault::ALL.into(), |names: String| Vec::from_iter(names.split(',').map(named)));
         let mut failed = Vec::new();
-        for fault in Fault::ALL.into_iter().filter(|fault| is_chosen(format!("{fault:?}"))) {
+        for fault in faults {
             for nodes in &sizes {
                 let history = trial(fault, *nodes, ReadMode::Linear).await;
                 let verdict = porcupine.check(&history);
