@@ -165,6 +165,22 @@ mod system {
     }
 }
 
+/// Times beyond the year 9999 become its end.
+#[cfg(feature = "chrono")]
+impl From<Millis> for chrono::DateTime<chrono::Utc> {
+    fn from(time: Millis) -> Self {
+        Self::from_timestamp_millis(time.0.min(LAST_WRITTEN).cast_signed()).expect("chrono covers the year 9999")
+    }
+}
+
+/// Truncates to milliseconds. Times before 1970 become 0.
+#[cfg(feature = "chrono")]
+impl<Zone: chrono::TimeZone> From<chrono::DateTime<Zone>> for Millis {
+    fn from(time: chrono::DateTime<Zone>) -> Self {
+        Self(u64::try_from(time.timestamp_millis()).unwrap_or(0))
+    }
+}
+
 /// A partition: a contiguous range of the key-hash space with a log and a machine of its own. Printed as `p3`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionId(pub u32);
@@ -282,7 +298,8 @@ impl PartitionKey {
     }
 }
 
-/// One execution of a handler. Printed as `inv_1` and 33 base-62 characters (service protocol §0.1).
+/// One execution of a handler. Printed as `inv_1` and 33 base-62 characters (service protocol §0.1). Its JSON is
+/// that text.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InvocationId {
     /// Selects the invocation's partition.
@@ -378,6 +395,32 @@ impl fmt::Display for InvocationId {
 impl fmt::Debug for InvocationId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
+    }
+}
+
+impl serde::Serialize for InvocationId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.to_string())
+    }
+}
+
+impl<'de> serde::Deserialize<'de> for InvocationId {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
+
+impl schemars::JsonSchema for InvocationId {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "InvocationId".into()
+    }
+
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({ "type": "string", "description": "An invocation id" })
     }
 }
 
@@ -572,6 +615,29 @@ mod tests {
     #[test]
     fn millis_in_a_schema_is_an_inline_integer() {
         assert_eq!(schemars::schema_for!(Vec<Millis>).as_value()["items"]["type"], "integer");
+    }
+
+    #[test]
+    fn invocation_id_in_json_is_its_printed_form() {
+        let id = InvocationId::workflow("Signup", "ada");
+        let json = serde_json::to_string(&id).unwrap();
+        assert_eq!(json, format!("\"{id}\""));
+        assert_eq!(serde_json::from_str::<InvocationId>(&json).unwrap(), id);
+        let error = serde_json::from_str::<InvocationId>("\"inv_2\"").unwrap_err();
+        assert!(error.to_string().contains("`inv_2` is not"), "{error}");
+    }
+
+    #[cfg(feature = "chrono")]
+    #[test]
+    fn millis_to_and_from_chrono_keep_the_instant_and_saturate() {
+        use chrono::{DateTime, FixedOffset, Utc};
+
+        let zoned: DateTime<FixedOffset> = "2026-01-01T09:00:00.0079+09:00".parse().unwrap();
+        let time = Millis::from(zoned);
+        assert_eq!(time.to_string(), "2026-01-01T00:00:00.007Z");
+        assert_eq!(DateTime::<Utc>::from(time).timestamp_millis(), zoned.timestamp_millis());
+        assert_eq!(Millis::from(DateTime::<Utc>::MIN_UTC), Millis(0));
+        assert_eq!(Millis::from(DateTime::<Utc>::from(Millis(u64::MAX))), Millis(LAST_WRITTEN));
     }
 
     /// Unfinished flows are pinned to these ids.

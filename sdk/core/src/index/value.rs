@@ -15,13 +15,14 @@ use crate::json::Scan;
 /// The type of an indexed field. An index has the order that the type has in Rust.
 ///
 /// Integers, floats, `bool`, `char`, `String`, [`Millis`] and their `Option`s implement it. The features `jiff` and
-/// `chrono` add the dates and times of those crates. Derive it for enums without fields, and for newtypes.
+/// `chrono` add the dates and times of those crates, and `uuid` adds `Uuid`. Derive it for enums without fields, and
+/// for newtypes.
 #[diagnostic::on_unimplemented(
     message = "a field of the type `{Self}` cannot be indexed",
     label = "an index does not know the order of this type",
     note = "an index takes integers, floats, `bool`, `char`, `String`, `Millis`, and an `Option` of them",
     note = "for a newtype or an enum without fields, add `#[derive(abide::IndexValue)]`",
-    note = "for dates and times, enable the feature `jiff` or `chrono` of `abide`",
+    note = "for dates and times, enable the feature `jiff` or `chrono` of `abide`; for `Uuid`, enable `uuid`",
     note = "for any other type, keep a number or a string in a field of its own, and index that field"
 )]
 pub trait IndexValue: Serialize + DeserializeOwned + 'static {
@@ -100,7 +101,10 @@ impl ValueOrder {
             ValueKind::Any | ValueKind::Enum => "null",
             ValueKind::Bool => "null false true",
             ValueKind::Number | ValueKind::Millis => "null -100 -2 -1 0 1 1.25 2 10 100 255 65535 4294967295",
-            ValueKind::Text => r#"null "" "09:00:00" "1.10.0" "1.9.0" "10" "11:00:00" "9" "B" "a" "aa" "b" "ä""#,
+            ValueKind::Text => {
+                r#"null "" "00000000-0000-0000-0000-000000000002" "09:00:00" "1.10.0" "1.9.0" "10"
+                "10000000-0000-0000-0000-000000000001" "11:00:00" "9" "B" "a" "aa" "b" "ä""#
+            }
             ValueKind::Time => {
                 r#"null "2001-12-01" "2002-01-01" "2003-12-01T10:00:00" "2004-01-01T09:00:00"
                 "2005-12-01T10:00:00Z" "2006-01-01T09:00:00Z"
@@ -143,6 +147,9 @@ index_values!(Time: chrono::NaiveDate, chrono::NaiveDateTime);
 index_values!(Text: jiff::civil::Time);
 #[cfg(feature = "chrono")]
 index_values!(Text: chrono::NaiveTime);
+// The text has a fixed width and lower-case digits, so it sorts like the bytes.
+#[cfg(feature = "uuid")]
+index_values!(Text: uuid::Uuid);
 
 #[cfg(feature = "chrono")]
 #[diagnostic::do_not_recommend]
