@@ -2,11 +2,15 @@
 
 use std::cell::RefCell;
 use std::fmt;
+use std::future::poll_fn;
 use std::marker::PhantomData;
-use std::pin::Pin;
-use std::rc::{Rc, Weak};
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::Waker;
 
 use abide_model::collection::{CollectionChange, CollectionHead, CollectionId, EntryChange, entry_excess, index_key};
+use abide_model::id::InvocationId;
 use abide_model::limits::STEP_OUTPUT_BYTES_MAX;
 use bytes::Bytes;
 use serde::Serialize;
@@ -97,23 +101,51 @@ impl Flow {
                 };
                 let is_retry = head.end() > start;
                 let is_restart = replay.borrow().repeats().is_some_and(|earlier| head.ends_with_stream_of(earlier));
-                let output = StepOutput { replay, id, head: CollectionHead { streamed: 0, ..head }, bytes: 0 };
-                // Only this future owns the output, so a writer that outlives the step changes nothing.
-                let output = Rc::new(RefCell::new(output));
+                let mut output = StepOutput {
+                    invocation: replay.borrow().facts.id,
+                    id,
+                    head: CollectionHead { streamed: 0, ..head },
+                    bytes: 0,
+                    unsent: Vec::new(),
+                    waker: None,
+                    has_ended: false,
+                };
                 if (is_retry || is_restart) && head.streamed > 0 {
-                    let mark = encode(&retry_mark(head.streamed))?;
-                    output.borrow_mut().append(mark, 0)?;
+                    output.append(encode(&retry_mark(head.streamed))?, 0)?;
                 }
-                action(LogWriter { output: Rc::downgrade(&output), entries: PhantomData }).await
+                // Only this future owns the output, so a writer that outlives the step changes nothing.
+                let output = Arc::new(Mutex::new(output));
+                let writer = LogWriter { output: Arc::downgrade(&output), entries: PhantomData };
+                forward_output(action(writer), &output, &replay).await
             })
         })
         .after_commit()
     }
 }
 
+/// Runs `action`, and passes its entries to the replay, which other threads cannot reach.
+async fn forward_output<T>(action: impl Future<Output = T>, output: &Mutex<StepOutput>, replay: &RefCell<Replay>) -> T {
+    let mut action = pin!(action);
+    poll_fn(|context| {
+        // Entries that the action itself pushes need no further poll.
+        lock(output).waker = None;
+        let poll = action.as_mut().poll(context);
+        let mut output = lock(output);
+        output.waker = Some(context.waker().clone());
+        output.has_ended = poll.is_ready();
+        for change in output.unsent.drain(..) {
+            replay.borrow_mut().stream(change);
+        }
+        poll
+    })
+    .await
+}
+
 /// Appends to a log from a step of [`Flow::run_streaming`].
+///
+/// A writer is `Send`, `Sync` and `Clone`, so a client's callback can own one and call it on any thread.
 pub struct LogWriter<E> {
-    output: Weak<RefCell<StepOutput>>,
+    output: Weak<Mutex<StepOutput>>,
     entries: PhantomData<fn(E)>,
 }
 
@@ -125,10 +157,17 @@ impl<E: Serialize + DeserializeOwned> LogWriter<E> {
     /// closed or the step has ended.
     pub fn push(&self, entry: E) -> Result<(), Terminal> {
         let value = encode(&entry)?;
-        let output = self.output.upgrade().ok_or_else(|| Terminal::new(409, "the step has ended"))?;
-        let mut output = output.borrow_mut();
+        let output = self.output.upgrade();
+        let output = output.as_deref().map(lock).filter(|output| !output.has_ended);
+        let mut output = output.ok_or_else(|| Terminal::new(409, "the step has ended"))?;
         let streamed = output.head.streamed + 1;
         output.append(value, streamed)
+    }
+}
+
+impl<E> Clone for LogWriter<E> {
+    fn clone(&self) -> Self {
+        Self { output: self.output.clone(), entries: PhantomData }
     }
 }
 
@@ -139,10 +178,14 @@ impl<E> fmt::Debug for LogWriter<E> {
 }
 
 struct StepOutput {
-    replay: Rc<RefCell<Replay>>,
+    invocation: InvocationId,
     id: CollectionId,
     head: CollectionHead,
     bytes: usize,
+    /// The entries since the last poll. [`STEP_OUTPUT_BYTES_MAX`] bounds them.
+    unsent: Vec<CollectionChange>,
+    waker: Option<Waker>,
+    has_ended: bool,
 }
 
 impl StepOutput {
@@ -158,16 +201,23 @@ impl StepOutput {
         }
         self.bytes += bytes;
         self.head = CollectionHead { len: self.head.len + 1, streamed, ..self.head };
-        self.head.tag_stream(self.replay.borrow().facts.id);
-        self.replay.borrow_mut().stream(CollectionChange {
+        self.head.tag_stream(self.invocation);
+        self.unsent.push(CollectionChange {
             id: self.id,
             head: self.head,
             bytes_added: i64::try_from(bytes).unwrap_or(i64::MAX),
             entries: vec![EntryChange { key, value: Some(value) }],
             removed: false,
         });
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
         Ok(())
     }
+}
+
+fn lock(output: &Mutex<StepOutput>) -> MutexGuard<'_, StepOutput> {
+    output.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn encode<E: Serialize + DeserializeOwned>(entry: &E) -> Result<Bytes, Terminal> {

@@ -77,6 +77,25 @@ impl Chat {
         result
     }
 
+    /// Pushes its first word from another thread and the second from a task, while the step itself only waits.
+    async fn delegate(&mut self, cx: &mut Flow) -> Result<bool, Terminal> {
+        let (sender, kept) = std::sync::mpsc::channel();
+        cx.run_streaming("delegate", &mut self.events, Discard, |output| async move {
+            let for_thread = output.clone();
+            let callback: Box<dyn Fn(u32) + Send + Sync> = Box::new(move |word| for_thread.push(Word(word)).unwrap());
+            std::thread::spawn(move || callback(0)).join().unwrap();
+            sender.send(output.clone()).unwrap();
+            Ok(tokio::spawn(async move {
+                tokio::time::sleep(SECOND).await;
+                output.push(Word(1)).unwrap();
+                tokio::time::sleep(10 * SECOND).await;
+            })
+            .await?)
+        })
+        .await?;
+        Ok(kept.try_recv().is_ok_and(|late| late.push(Word(2)).is_err()))
+    }
+
     async fn abandon(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         self.events.push(Note(self.events.end()));
         drop(cx.run_streaming("unused", &mut self.events, Discard, |output| write(output, ENDLESS)));
@@ -283,4 +302,14 @@ fn stream_of_a_workflow_with_any_retention_closes_expires_and_starts_over() {
             assert!(second.created_at > first.created_at && !second.closed, "{second:?}");
         });
     }
+}
+
+#[abide::test(bind(Chat))]
+async fn writer_outside_of_the_steps_future_streams_until_the_step_ends(world: World) {
+    let sent = world.client().object::<Chat>("a").delegate().send().await.unwrap();
+    world.advance(2 * SECOND).await;
+    assert_eq!(words(&world).await, [Some(0), Some(1)]);
+    let is_late_push_refused: bool = world.client().invocation(sent.id).attach().await.unwrap();
+    assert!(is_late_push_refused);
+    assert_eq!(words(&world).await, [Some(0), Some(1)]);
 }
