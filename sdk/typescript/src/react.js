@@ -57,6 +57,37 @@ export function useWatch(target, handler, ...rest) {
 }
 
 /**
+ * Reads a stream from its oldest entry while the component is mounted. The value is the list of all entries so far.
+ *
+ * `discard` recognizes the retry marks of `run_streaming`: it returns a mark's number, and `undefined` for any other
+ * entry. The list then omits each mark and the entries that it replaces.
+ * @template {types.HandlerTypes} Handlers
+ * @template {types.NameOf<Handlers, "stream">} Name
+ * @param {types.Target<Handlers>} target
+ * @param {Name} handler
+ * @param {{ discard?: (entry: Handlers[Name]["entry"]) => number | undefined }} [options]
+ * @returns {types.WatchState<Handlers[Name]["entry"][]>}
+ */
+export function useStream(target, handler, { discard } = {}) {
+  return useUpdates(target, handler, async function* (signal) {
+    /** @type {Handlers[Name]["entry"][]} */
+    const kept = [];
+    for await (const { entries } of target.stream(handler, { signal })) {
+      for (const entry of entries) {
+        const count = discard?.(entry);
+        if (count === undefined) kept.push(entry);
+        // A trim may have removed some of the replaced entries.
+        else kept.length = Math.max(0, kept.length - count);
+      }
+      yield { value: [...kept], error: undefined };
+    }
+    // The entries of a closed log stay on the page.
+    yield { value: kept, error: undefined };
+    if (!signal.aborted) await new Promise((resolve) => signal.addEventListener("abort", resolve));
+  });
+}
+
+/**
  * Watches a page of an index while the component is mounted. The index and the query are compared by value.
  * @template Values
  * @param {types.Index<Values>} index

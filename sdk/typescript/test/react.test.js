@@ -7,7 +7,7 @@ import { StrictMode, createElement } from "react";
 import { flushSync } from "react-dom";
 import { createRoot } from "react-dom/client";
 
-import { useClient, useCount, useFind, useWatch } from "../src/react.js";
+import { useClient, useCount, useFind, useStream, useWatch } from "../src/react.js";
 import { connect, failure, refusal } from "./ingress.js";
 
 /** @import { TestContext } from "node:test" */
@@ -29,6 +29,13 @@ function Tickets({ client, owner }) {
   const total = useCount(index, { eq: [owner] });
   if (page.isLoading || total.isLoading) return "loading";
   return `${page.error?.status ?? page.value?.hits.map(({ key }) => key)} of ${total.value?.count}`;
+}
+
+/** @param {{ client: Client, owner: string }} props */
+function Answer({ client, owner }) {
+  const discard = (/** @type {unknown} */ entry) => (typeof entry === "number" ? entry : undefined);
+  const { value, error, isLoading } = useStream(client.object("Agent", owner), "events", { discard });
+  return isLoading ? "loading" : `[${value ?? error?.status}]`;
 }
 
 /**
@@ -113,6 +120,24 @@ test("query_hooks_after_a_change_of_the_query_drop_their_values", async (t) => {
     (await ingress.next()).subscriptions.map(({ watch }) => watch),
     ["/restate/index/Ticket/mine?eq=%22bob%22", "/restate/index/Ticket/mine/count?eq=%22bob%22"],
   );
+});
+
+test("stream_hook_drops_discarded_entries_and_keeps_a_closed_log", async (t) => {
+  const { ingress, client } = await connect(t);
+  const page = mount(t, Answer);
+  assert.equal(page.render(client, "ada"), "loading");
+  const live = (await ingress.next()).accept();
+  live.emit("entries", { id: "0", resume: "a", entries: ["old", 3, "ask", "one", "two"], upToDate: true });
+  await page.shows("[ask,one,two]");
+  live.emit("entries", { id: "0", resume: "b", entries: [2, "uno"], upToDate: true });
+  live.emit("end", { id: "0" });
+  await page.shows("[ask,uno]");
+  await live.closed;
+  assert.equal(page.render(client, "ada"), "[ask,uno]");
+
+  assert.equal(page.render(client, "bob"), "loading");
+  (await ingress.next()).accept().emit("error", { id: "0", status: 410, error: refusal(410) });
+  await page.shows("[410]");
 });
 
 test("hook_on_a_closed_client_shows_an_error", async (t) => {

@@ -1,7 +1,7 @@
 // Only the compiler checks this file. An unused `@ts-expect-error` is an error too.
 
 import { Client, type Index, type Sent } from "@abide/client";
-import { useCount, useFind, useWatch } from "@abide/client/react";
+import { useCount, useFind, useStream, useWatch } from "@abide/client/react";
 
 import type { paths as Account } from "./Account.js";
 import type { paths as Bakery } from "./Bakery.js";
@@ -29,6 +29,7 @@ for await (const { entries } of printer.stream("tickets")) typeOf(entries).is<st
 for await (const { entries } of recipe.stream("output")) typeOf(entries).is<unknown[]>(true);
 typeOf(useWatch(kitchen, "dish", 7).value).is<string | undefined>(true);
 typeOf(useWatch(kitchen, "open").value).is<number | undefined>(true);
+typeOf(useStream(printer, "tickets").value).is<string[] | undefined>(true);
 
 type WithPrivateRun = Omit<Recipe, `${string}/run`>;
 type ObjectWithRun = { "/restate/call/Job/{key}/run": Kitchen["/restate/call/Kitchen/{key}/serve"] };
