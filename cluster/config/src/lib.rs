@@ -45,7 +45,7 @@ pub use log::*;
 pub use postgres::PostgresConfig;
 pub use secret::Secret;
 pub use sql::*;
-pub use text::{annotated_defaults, usage};
+pub use text::{SHORT_USAGE, annotated_defaults, usage};
 pub use units::ByteSize;
 pub use upgrade::Upgrade;
 

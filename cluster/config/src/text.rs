@@ -59,21 +59,29 @@ pub fn annotated_defaults() -> String {
     out
 }
 
+/// The text for `-h`.
+pub const SHORT_USAGE: &str = "\
+Runs an Abide node.
+
+Options:
+  --data DIR         folder of the databases
+  --ingress ADDR     address for requests
+  --admin ADDR       address for operators and the web UI
+  --peer ADDR        address for the other nodes of a cluster
+  --join ADDR,...    join the cluster of the nodes with these peer addresses
+  --partitions N     number of partitions of a new data folder
+  --config FILE      read settings from a TOML file
+  --check SOURCE     check this build against a cluster or its snapshots, and exit; see --check --help
+  -h                 print these options
+  --help             print these options and every setting
+  --version, -V      print the version";
+
 /// The text for `--help`.
 #[must_use]
 pub fn usage() -> String {
     let known = known();
-    let mut out = String::from(
-        "Runs an Abide node.\n\n\
-         Options:\n  \
-         --data DIR         folder of the databases\n  \
-         --ingress ADDR     address for requests\n  \
-         --admin ADDR       address for operators\n  \
-         --partitions N     number of partitions of a new data folder\n  \
-         --config FILE      read settings from a TOML file\n  \
-         --check SOURCE     check this build against a cluster or its snapshots, and exit; see --check --help\n  \
-         --help, -h         print this text\n  \
-         --version, -V      print the version\n\n\
+    let mut out = format!(
+        "{SHORT_USAGE}\n\n\
          Every setting can be given in the file, as ABIDE_SECTION__KEY in the environment, or as --section.key VALUE:\n",
     );
     for (key, doc) in &descriptions() {

@@ -6,6 +6,8 @@ mod escape;
 mod ids;
 mod output;
 
+use std::any::type_name;
+use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
@@ -109,12 +111,27 @@ fn without_invocation_span(filter: &Targets) -> Targets {
     filter.clone().with_target(LOG_SPAN_TARGET, LevelFilter::OFF)
 }
 
+/// The crates that define the bound types. The default filter admits their `info` lines.
+#[derive(Default)]
+pub(crate) struct ProgramCrates(BTreeSet<&'static str>);
+
+impl ProgramCrates {
+    pub(crate) fn add<T>(&mut self) {
+        // A filter matches prefixes, so a crate named `a` would also admit the node's own lines.
+        self.0.extend(type_name::<T>().split("::").next().filter(|name| !"abide_".starts_with(name)));
+    }
+}
+
+pub(crate) fn environment_filter() -> Option<Targets> {
+    abide_node::environment(VARIABLE)?.parse().ok()
+}
+
 /// Parses `admin.log_filter`. An empty setting selects the filter from the environment.
-pub(crate) fn node_filter(setting: &str) -> Result<Targets, String> {
+pub(crate) fn node_filter(setting: &str, crates: &ProgramCrates) -> Result<Targets, String> {
     let mut filter = Targets::new().with_default(DEFAULT);
     if setting.is_empty() {
-        let from_environment = abide_node::environment(VARIABLE).and_then(|text| text.parse().ok());
-        return Ok(from_environment.unwrap_or_else(|| filter.with_target(STOP_TARGET, LevelFilter::INFO)));
+        let verbose = crates.0.iter().chain([&STOP_TARGET]).map(|target| (*target, LevelFilter::INFO));
+        return Ok(environment_filter().unwrap_or_else(|| filter.with_targets(verbose)));
     }
     // The parser of `Targets` would read a misspelled level as a module name and silence the log.
     let parse = |level: &str| {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use abide_node::Node;
 use abide_node::check::{self, NewBuild};
-use abide_node::config::{Parsed, usage};
+use abide_node::config::{Parsed, SHORT_USAGE, usage};
 use abide_node::ingress::{Router, RouterFactory};
 use abide_node::node::{
     EXIT_REMOVED, EXIT_UNSAVED, StopOutcome, quarantine_crashes, removal_message, start_failure_message,
@@ -19,7 +19,7 @@ use abide_postgres::PostgresProjections;
 use abide_sdk::service::Executable;
 use abide_sdk::{Client, Handlers, KeptHandlers, Keyed, Registry, RegistryBuilder, Service};
 
-use crate::logging::{self, Console, Logging};
+use crate::logging::{self, Console, Logging, ProgramCrates};
 use crate::schedules::Schedules;
 use crate::supervisor::Supervisor;
 #[cfg(not(feature = "postgres"))]
@@ -61,6 +61,7 @@ impl Server {
             router: None,
             hint: None,
             release: String::new(),
+            crates: ProgramCrates::default(),
         }
     }
 }
@@ -74,6 +75,7 @@ pub struct ServerBuilder {
     router: Option<RouterFactory>,
     hint: Option<Hint>,
     release: String,
+    crates: ProgramCrates,
 }
 
 type Hint = Box<dyn FnOnce(&Running) -> String>;
@@ -83,6 +85,7 @@ impl ServerBuilder {
     #[must_use]
     pub fn bind<T: Handlers>(mut self) -> Self {
         self.registry = self.registry.bind::<T>();
+        self.crates.add::<T>();
         self
     }
 
@@ -90,6 +93,7 @@ impl ServerBuilder {
     #[must_use]
     pub fn bind_with<T: Handlers + Service>(mut self, make: impl Fn() -> T + Send + Sync + 'static) -> Self {
         self.registry = self.registry.bind_with(make);
+        self.crates.add::<T>();
         self
     }
 
@@ -98,6 +102,7 @@ impl ServerBuilder {
     #[must_use]
     pub fn bind_prepared<T: Handlers + Keyed>(mut self, prepare: impl Fn(&mut T) + Send + Sync + 'static) -> Self {
         self.registry = self.registry.bind_prepared(prepare);
+        self.crates.add::<T>();
         self
     }
 
@@ -219,6 +224,9 @@ impl ServerBuilder {
     /// `admin.log_filter`. These signals do not regain their default action when this returns. The exit code is 69 if
     /// the node was removed from its cluster.
     ///
+    /// The log goes to standard error. By default it has all warnings, and the `tracing::info!` lines of the crates that
+    /// define the bound types. `RUST_LOG` or `admin.log_filter` replaces that filter.
+    ///
     /// With `--check ADMIN_URL` or `--check SNAPSHOT_LOCATION`, this starts no node. It checks the bound code against
     /// the stored data and the unfinished work there. The exit code is 0 if a deploy is safe, 1 if it is not, and 2 if
     /// the check could not finish.
@@ -241,7 +249,8 @@ impl ServerBuilder {
         let config = match Config::parse(flags.iter().cloned(), std::env::vars_os()) {
             Ok(Parsed::Run(config)) => *config,
             Ok(Parsed::Help) => {
-                print_line(&usage());
+                let is_short = flags.iter().any(|flag| flag == "-h");
+                print_line(&if is_short { SHORT_USAGE.to_owned() } else { usage() });
                 return ExitCode::SUCCESS;
             }
             Ok(Parsed::Version) => {
@@ -253,7 +262,7 @@ impl ServerBuilder {
                 return ExitCode::from(EXIT_USAGE);
             }
         };
-        match logging::node_filter(&config.admin.log_filter) {
+        match logging::node_filter(&config.admin.log_filter, &self.crates) {
             Ok(filter) => self.run(&config, &flags, Logging::init(filter, config.log().format)),
             Err(error) => {
                 Console(config.log().format).error(error);
@@ -272,24 +281,19 @@ impl ServerBuilder {
             }
         };
         abide_node::print_panics_once();
-        let running = match Running::start(
-            config,
-            &self.registry.build(),
-            self.schedules,
-            self.projections,
-            self.router,
-            &self.release,
-        ) {
-            Ok(running) => running,
-            Err(StartError::Removed(_)) => {
-                console.error(removal_message(&config.data));
-                return ExitCode::from(EXIT_REMOVED);
-            }
-            Err(error) => {
-                console.error(start_failure_message(&error));
-                return ExitCode::FAILURE;
-            }
-        };
+        let registry = self.registry.build();
+        let running =
+            match Running::start(config, &registry, self.schedules, self.projections, self.router, &self.release) {
+                Ok(running) => running,
+                Err(StartError::Removed(_)) => {
+                    console.error(removal_message(&config.data));
+                    return ExitCode::from(EXIT_REMOVED);
+                }
+                Err(error) => {
+                    console.error(start_failure_message(&error));
+                    return ExitCode::FAILURE;
+                }
+            };
         let (levels, mut level) = tokio::sync::watch::channel(None);
         running.0.on_log_level(move |level| drop(levels.send_replace(level.map(str::to_owned))));
         supervisor.report_ready();
@@ -297,6 +301,13 @@ impl ServerBuilder {
         console.print(&format!("admin    {}", running.admin_url()));
         console.print(&format!("peer     {}", running.0.peer()));
         console.print(&format!("data     {}", config.data.display()));
+        console.print(&format!("web UI   {}", running.admin_url()));
+        console.print(&format!("services {}", service_names(&registry)));
+        let release = Some(self.release.trim()).filter(|name| !name.is_empty()).unwrap_or("unnamed");
+        console.print(&format!("release  {release}, on abide {}", crate::VERSION));
+        if config.admin.log_filter.is_empty() && logging::environment_filter().is_none() {
+            console.print("log      warnings, and info from the crates of your handlers; RUST_LOG changes this");
+        }
         if let Some(hint) = self.hint {
             console.print(&hint(&running));
         }
@@ -305,7 +316,7 @@ impl ServerBuilder {
                 tokio::select! {
                     () = supervisor.stop.notified() => break None,
                     removed = running.removed() => break Some(removed),
-                    () = supervisor.reload.notified() => reload(&running.0, flags, &mut logging),
+                    () = supervisor.reload.notified() => reload(&running.0, flags, &self.crates, &mut logging),
                     Ok(()) = level.changed() => logging.set_cluster_level(level.borrow().as_deref()),
                 }
             }
@@ -322,10 +333,16 @@ impl ServerBuilder {
     }
 }
 
+fn service_names(registry: &Registry) -> String {
+    let mut names: Vec<_> = registry.bound().map(|service| service.descriptor().name.as_str()).collect();
+    names.sort_unstable();
+    if names.is_empty() { "none in this program".to_owned() } else { names.join(", ") }
+}
+
 /// Rereads the log filter and the certificates. Other settings need a restart.
-fn reload(node: &Node, flags: &[OsString], logging: &mut Logging) {
+fn reload(node: &Node, flags: &[OsString], crates: &ProgramCrates, logging: &mut Logging) {
     let filter = match Config::parse(flags.iter().cloned(), std::env::vars_os()) {
-        Ok(Parsed::Run(config)) => logging::node_filter(&config.admin.log_filter),
+        Ok(Parsed::Run(config)) => logging::node_filter(&config.admin.log_filter, crates),
         Ok(Parsed::Help | Parsed::Version) => unreachable!("the same flags started the node"),
         Err(error) => Err(error.to_string()),
     };
