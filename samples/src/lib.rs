@@ -1,5 +1,5 @@
 //! Sample applications: [`bank`], [`chat`], [`checkout`], [`desk`], [`greeter`], [`reminders`], [`signup`], [`tour`]
-//! and [`trouble`]. Each is a program in `src/bin`.
+//! and [`trouble`]. Each is a program in `src/bin`. The sample `agent` has all its code there.
 
 pub mod bank;
 pub mod chat;

@@ -1,6 +1,7 @@
 //! All tests share one binary, so they link once and run in parallel.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
+mod agent;
 mod browser;
 mod builds;
 mod chat_page;
@@ -70,6 +71,7 @@ mod single_faults;
 mod slow_disk;
 mod snapshot_restore;
 mod sql;
+mod startup;
 mod supervision;
 mod timers;
 mod tokens;

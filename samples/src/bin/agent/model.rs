@@ -1,0 +1,63 @@
+//! The conversation, and the interface of a model.
+
+use abide::prelude::*;
+use futures_util::future::LocalBoxFuture;
+use schemars::JsonSchema;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Message {
+    User { text: String },
+    Assistant { text: String, calls: Vec<ToolCall> },
+    Tool { call_id: String, text: String },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ToolCall {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    /// JSON as the model wrote it, which may be invalid.
+    pub(crate) arguments: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reply {
+    pub(crate) text: String,
+    pub(crate) calls: Vec<ToolCall>,
+    /// The tokens of the request and the reply, if the provider reports them.
+    pub(crate) tokens: Option<u64>,
+}
+
+/// Receives each piece of a reply's text while the model writes.
+pub(crate) type OnText<'a> = &'a dyn Fn(String) -> Result<(), Terminal>;
+
+pub(crate) trait Model: Send + Sync {
+    fn reply<'a>(&'a self, history: Vec<Message>, on_text: OnText<'a>)
+    -> LocalBoxFuture<'a, Result<Reply, ModelError>>;
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ModelError {
+    #[error("the model is unavailable ({status})")]
+    Busy { status: u16, retry_after: Option<String> },
+    #[error("the model refused the request ({status}): {body}")]
+    Refused { status: u16, body: String },
+    #[error("the model's reply has too many {0}")]
+    TooLarge(&'static str),
+    #[error("the model's reply broke off: {0}")]
+    Broken(String),
+    #[error("the connection to the model failed")]
+    Connection(#[source] Box<dyn std::error::Error>),
+    #[error(transparent)]
+    Output(#[from] Terminal),
+}
+
+// ANCHOR: errors
+pub(crate) fn step_error(error: ModelError) -> StepError {
+    match &error {
+        ModelError::Busy { retry_after, .. } => StepError::retry_after(retry_after.as_ref(), &error),
+        ModelError::Broken(_) | ModelError::Connection(_) => error.into(),
+        ModelError::Refused { .. } | ModelError::TooLarge(_) | ModelError::Output(_) => StepError::terminal(502, error),
+    }
+}
+// ANCHOR_END: errors

@@ -1,0 +1,80 @@
+//! Tests of the HTTP client against servers on loopback.
+
+use std::cell::RefCell;
+use std::convert::Infallible;
+use std::future::ready;
+
+use axum::Router;
+use axum::body::{Body, Bytes};
+use axum::http::{HeaderMap, StatusCode};
+use axum::routing::post;
+use futures_util::stream;
+use tokio::net::TcpListener;
+
+use crate::model::{Message, Model as _, ModelError, Reply, ToolCall};
+use crate::openai::OpenAi;
+use crate::scripted::ScriptedModel;
+
+async fn reply_of(url: &str, question: &str) -> Result<Reply, ModelError> {
+    let model = OpenAi::new(url, "small".to_owned(), Some("secret".to_owned())).unwrap();
+    let streamed = RefCell::new(String::new());
+    let on_text = |text: String| {
+        streamed.borrow_mut().push_str(&text);
+        Ok(())
+    };
+    let reply = model.reply(vec![Message::User { text: question.to_owned() }], &on_text).await?;
+    assert_eq!(reply.text, streamed.take());
+    Ok(reply)
+}
+
+/// Serves `body` with one byte in each frame.
+async fn reply_from(status: StatusCode, body: &'static str) -> Result<Reply, ModelError> {
+    let respond = move |headers: HeaderMap, _request: Bytes| {
+        assert_eq!(headers["authorization"], "Bearer secret");
+        let frames = stream::iter(body.bytes().map(|byte| Ok::<_, Infallible>(vec![byte])));
+        ready((status, [("retry-after", "7")], Body::from_stream(frames)))
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/v1/", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, Router::new().route("/v1/chat/completions", post(respond))).into_future());
+    reply_of(&url, "hi").await
+}
+
+#[tokio::test]
+async fn reply_in_single_bytes_is_assembled() {
+    let body = concat!(
+        ": comment\r\n\r\n",
+        "data: {\"choices\":[{\"delta\":{\"content\":\"Grüße\"}}],\"usage\":null}\r\n\r\n",
+        r#"data: {"choices":[{"delta":{"tool_calls":[{"index":0,"id":"a","function":{"name":"weather","arguments":"{"}}]}}]}"#,
+        "\n\n",
+        r#"data:{"choices":[{"delta":{"content":null,"tool_calls":[{"index":0,"function":{"arguments":"}"}}]}}]}"#,
+        "\n\ndata: {\"choices\":[],\"usage\":{\"total_tokens\":12}}\n\ndata: [DONE]\n\n",
+    );
+    let call = ToolCall { id: "a".to_owned(), name: "weather".to_owned(), arguments: "{}".to_owned() };
+    let expected = Reply { text: "Grüße".to_owned(), calls: vec![call], tokens: Some(12) };
+    assert_eq!(reply_from(StatusCode::OK, body).await.unwrap(), expected);
+}
+
+#[tokio::test]
+async fn failures_of_the_provider_are_classified() {
+    let busy = reply_from(StatusCode::TOO_MANY_REQUESTS, "").await;
+    assert!(matches!(&busy, Err(ModelError::Busy { retry_after: Some(after), .. }) if after == "7"), "{busy:?}");
+    let refused = reply_from(StatusCode::UNAUTHORIZED, "bad key").await;
+    assert!(matches!(&refused, Err(ModelError::Refused { status: 401, body }) if body == "bad key"), "{refused:?}");
+    for body in ["data: {\"choices\":[]}\n\n", "data: {\"error\":\"overloaded\"}\n\ndata: [DONE]\n\n"] {
+        let broken = reply_from(StatusCode::OK, body).await;
+        assert!(matches!(broken, Err(ModelError::Broken(_))), "{broken:?}");
+    }
+    let many = reply_from(StatusCode::OK, "data: {\"choices\":[{\"delta\":{\"tool_calls\":[{\"index\":8}]}}]}\n").await;
+    assert!(matches!(many, Err(ModelError::TooLarge("calls"))), "{many:?}");
+}
+
+#[tokio::test]
+async fn scripted_model_asked_about_the_weather_calls_two_tools() {
+    let scripted = ScriptedModel::bind().unwrap();
+    let url = scripted.url().unwrap();
+    tokio::spawn(scripted.serve());
+    let reply = reply_of(&url, "How is the Weather?").await.unwrap();
+    assert_eq!(reply.calls.iter().map(|call| &call.name).collect::<Vec<_>>(), ["weather", "weather"]);
+    assert!(reply.tokens.is_some());
+}
