@@ -81,6 +81,7 @@ impl Account {
     }
 
     /// Like `transfer`, as a transaction: both balances change at once, and a refused deposit withdraws nothing.
+    #[handler(journal_retention = "1d")]
     async fn wire(&self, cx: &mut Flow, transfer: Transfer) -> Result<i64, BankError> {
         // This flow takes `&self`, because the withdrawal needs the account's key.
         let withdrawal = cx.object::<Account>(cx.key()).withdraw(transfer.amount);
@@ -93,6 +94,7 @@ impl Account {
 
     /// Withdraws money, orders an external payment, waits for it to settle and confirms it. Completed steps are not
     /// repeated after a crash. A cancellation before the payment is ordered returns the money.
+    #[handler(journal_retention = "1d")]
     async fn pay_out(&mut self, cx: &mut Flow, amount: i64) -> Result<Receipt, BankError> {
         self.debit(amount)?;
         // The withdrawal is journaled with the step, which reserves the money.

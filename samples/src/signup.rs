@@ -36,6 +36,7 @@ pub enum SignupStatus {
 #[handlers]
 impl Signup {
     /// Mails a link, waits for confirmation or expiry, and returns the final status.
+    #[handler(journal_retention = "1d")]
     async fn run(&mut self, cx: &mut Flow, email: String) -> Result<SignupStatus, Terminal> {
         let name = cx.key();
         // Use OS randomness in a step. `cx.random` derives from the invocation id, which is not secret.
@@ -54,6 +55,7 @@ impl Signup {
     }
 
     /// Handles the link in the e-mail.
+    #[handler(journal_retention = "1d")]
     async fn confirm(&self, cx: &mut Flow, secret: String) -> Result<String, Terminal> {
         if cx.promise::<String>(SECRET).peek().await? != Some(secret) {
             return Err(Terminal::new(403, "this link is not ours"));

@@ -57,6 +57,7 @@ pub struct Order {
 #[handlers]
 impl Order {
     /// Holds the order's key during the audit.
+    #[handler(journal_retention = "1d")]
     async fn audit(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         cx.sleep(AUDIT_TIME).await?;
         self.audits += 1;
@@ -93,6 +94,7 @@ pub struct Mail;
 #[handlers]
 impl Mail {
     /// Retries without limit.
+    #[handler(journal_retention = "1d")]
     async fn send(&self, cx: &mut Flow, to: String) -> Result<(), Terminal> {
         let policy =
             RetryPolicy { max_interval: Duration::from_secs(10), max_attempts: None, ..RetryPolicy::default() };
@@ -104,7 +106,7 @@ impl Mail {
     }
 
     /// Pauses after a few attempts.
-    #[handler(retry(initial = "100ms", max_attempts = 4, exhausted = "pause"))]
+    #[handler(retry(initial = "100ms", max_attempts = 4, exhausted = "pause"), journal_retention = "1d")]
     async fn newsletter(&self, cx: &mut Flow) -> Result<(), Terminal> {
         cx.run("read the template", || async { Err(std::io::Error::other("newsletter.html has no title").into()) })
             .await
@@ -124,6 +126,7 @@ pub struct Contract {
 #[handlers]
 impl Contract {
     /// Calls the next department. The last one waits for a person.
+    #[handler(journal_retention = "1d")]
     async fn sign(&mut self, cx: &mut Flow, levels: u8) -> Result<Vec<String>, Terminal> {
         let names = if levels > 0 {
             let next = ["owner", "board", "finance", "legal"][usize::from(levels - 1) % 4];
@@ -149,6 +152,7 @@ pub struct Checkout;
 #[handlers]
 impl Checkout {
     /// Reserves, charges and ships.
+    #[handler(journal_retention = "1d")]
     async fn pay(&self, cx: &mut Flow, amount: u32) -> Result<String, Terminal> {
         cx.run("reserve the goods", || takes(20)).await?;
         cx.run("charge the card", || takes(400)).await?;
@@ -174,6 +178,7 @@ pub struct Report;
 #[handlers]
 impl Report {
     /// Builds all parts concurrently.
+    #[handler(journal_retention = "1d")]
     async fn make(&self, cx: &mut Flow, parts: u8) -> Result<u32, Terminal> {
         let parts = (0..parts).map(|number| cx.service::<Report>().part(number).call());
         let pages = cx.join_all(parts).await;
@@ -190,7 +195,7 @@ impl Report {
     }
 
     /// Builds one part. Higher numbers take longer.
-    #[handler(private)]
+    #[handler(private, journal_retention = "1d")]
     async fn part(&self, cx: &mut Flow, number: u8) -> Result<u32, Terminal> {
         cx.sleep(Duration::from_secs(u64::from(number) * 30)).await?;
         Ok(u32::from(number) + 1)

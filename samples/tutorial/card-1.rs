@@ -29,7 +29,7 @@ impl Card {
 #[handlers]
 impl Card {
     /// Charges the card and returns the receipt number.
-    #[handler(private)]
+    #[handler(private, journal_retention = "1d")]
     async fn charge(&self, cx: &mut Flow, cents: u64) -> Result<String, Terminal> {
         cx.run("charge", || async {
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;

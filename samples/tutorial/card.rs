@@ -28,7 +28,7 @@ impl Card {
 #[handlers]
 impl Card {
     /// Charges the card and returns the receipt number.
-    #[handler(private)]
+    #[handler(private, journal_retention = "1d")]
     async fn charge(&self, cx: &mut Flow, cents: u64) -> Result<String, Terminal> {
         let receipt = format!("receipt-{}", cx.id());
         cx.run("charge", || async { Ok(self.take(&receipt, cents)?) }).await?;

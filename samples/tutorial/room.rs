@@ -10,6 +10,7 @@ pub struct Room {
 #[handlers]
 impl Room {
     /// Holds the room until the deposit arrives, and returns its amount.
+    #[handler(journal_retention = "1d")]
     async fn book(&mut self, cx: &mut Flow, guest: String) -> Result<u64, Terminal> {
         if self.guest.is_some() {
             return Err(Terminal::new(409, "the room is taken"));

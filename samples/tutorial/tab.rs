@@ -30,6 +30,7 @@ impl Tab {
     }
 
     /// Pays by card and returns the receipt number.
+    #[handler(journal_retention = "1d")]
     async fn pay(&mut self, cx: &mut Flow) -> Result<String, Terminal> {
         let cents = self.cents;
         let receipt = cx.service::<Card>().charge(cents).await.or_terminal()?;

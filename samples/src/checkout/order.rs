@@ -86,6 +86,7 @@ impl HandlerError for CheckoutError {
 #[handlers]
 impl Order {
     /// Reserves, charges and ships. After a failure or cancellation, it returns once all steps are undone.
+    #[handler(journal_retention = "1d")]
     async fn place(&mut self, cx: &mut Flow, cart: Cart) -> Result<Confirmation, CheckoutError> {
         if self.status != Status::New {
             return Err(CheckoutError::PlacedBefore);

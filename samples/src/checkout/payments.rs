@@ -80,7 +80,7 @@ impl Payments {
 #[handlers]
 impl Payments {
     /// Charges the customer. The result is retained long enough for a compensation to find it after downtime.
-    #[handler(private, retention = "30d")]
+    #[handler(private, retention = "30d", journal_retention = "1d")]
     async fn charge(&self, cx: &mut Flow, charge: Charge) -> Result<Receipt, PaymentError> {
         let Charge { order, amount } = charge;
         if amount > self.limit {
@@ -93,7 +93,7 @@ impl Payments {
     }
 
     /// Refunds a charge.
-    #[handler(private)]
+    #[handler(private, journal_retention = "1d")]
     async fn refund(&self, cx: &mut Flow, receipt: Receipt) -> Result<(), Terminal> {
         let Receipt { order, amount } = receipt;
         cx.run("refund", || async { Ok(self.enter(&format!("refund {order} {amount}"))?) }).await

@@ -37,7 +37,7 @@ pub enum AnswerEvent {
 
 #[handlers]
 impl Answer {
-    #[handler(private)]
+    #[handler(private, journal_retention = "1d")]
     async fn run(&mut self, cx: &mut Flow, question: Question) -> Result<(), Terminal> {
         let model = Arc::clone(&self.model);
         let Question { ticket, text, has_refund } = question;

@@ -50,6 +50,7 @@ impl Customer {
     }
 
     /// Opens a ticket and returns its key.
+    #[handler(journal_retention = "1d")]
     async fn open(&mut self, cx: &mut Flow, new: NewTicket) -> Result<String, Terminal> {
         let profile = self.profile.as_ref().ok_or_else(|| Terminal::new(404, "create an account first"))?;
         if cx.count(Ticket::by_customer().eq(cx.key())).await?.count >= TICKETS_MAX {

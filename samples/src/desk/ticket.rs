@@ -137,7 +137,7 @@ impl Ticket {
 
     /// Approves the requested refund. The decision and the credit are one transaction, so the customer has the money
     /// when this returns. The flow takes `&self`, because the decision needs the ticket's key.
-    #[handler(authorize = access::agent)]
+    #[handler(authorize = access::agent, journal_retention = "1d")]
     async fn approve(&self, cx: &mut Flow) -> Result<(), Terminal> {
         let cents = self.requested_cents()?;
         let decision = cx.object::<Ticket>(cx.key()).decide(RefundStatus::Approved);

@@ -34,6 +34,7 @@ impl Loyalty {
     }
 
     /// Exchanges all points of a guest for a voucher.
+    #[handler(journal_retention = "1d")]
     async fn redeem(&mut self, cx: &mut Flow, guest: String) -> Result<String, Terminal> {
         let points = self.points.get(&guest).ok_or_else(|| Terminal::new(404, "no such guest"))?;
         let code = cx.run("draw a code", || async { Ok(getrandom::u64()?) }).await?;

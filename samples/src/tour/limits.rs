@@ -15,6 +15,7 @@ pub struct Bakery;
 #[handlers]
 impl Bakery {
     /// Bakes for one second.
+    #[handler(journal_retention = "1d")]
     async fn bake(&self, cx: &mut Flow, cafe: String) -> Result<String, Terminal> {
         let step = cx.run("bake", || async {
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -24,6 +25,7 @@ impl Bakery {
     }
 
     /// Occupies the van for a trip.
+    #[handler(journal_retention = "1d")]
     async fn deliver(&self, cx: &mut Flow, seconds: u64) -> Result<(), Terminal> {
         cx.acquire(VAN).await?;
         cx.sleep(Duration::from_secs(seconds)).await?;

@@ -46,6 +46,7 @@ pub struct Recipe {
 #[handlers]
 impl Recipe {
     /// Writes a recipe word by word, as a language model would.
+    #[handler(journal_retention = "1d")]
     async fn run(&mut self, cx: &mut Flow, dish: String) -> Result<(), Terminal> {
         cx.run_streaming("write", &mut self.output, Output::Discard, |output| async move {
             for word in ["Bake", "the", &dish] {
