@@ -12,6 +12,7 @@ pub(crate) const DECLINED: &str = "The user did not approve this call.";
 pub(crate) const WEATHER: &str = "weather";
 pub(crate) const SEND_EMAIL: &str = "send_email";
 pub(crate) const LATENCY: Duration = Duration::from_millis(600);
+const STEP_NAME_BYTES_MAX: usize = 64;
 
 #[derive(Deserialize)]
 struct Place {
@@ -41,9 +42,9 @@ pub(crate) fn needs_approval(call: &ToolCall) -> bool {
     call.name == SEND_EMAIL
 }
 
-/// Names the step in the web UI. A name that the model has invented could exceed the length of a step's name.
-pub(crate) fn step_name(call: &ToolCall) -> &'static str {
-    [WEATHER, SEND_EMAIL].into_iter().find(|name| *name == call.name).unwrap_or("unknown tool")
+/// Names the step in the web UI. The model can invent a name of any length.
+pub(crate) fn step_name(call: &ToolCall) -> &str {
+    &call.name[..call.name.floor_char_boundary(STEP_NAME_BYTES_MAX)]
 }
 
 /// Runs a tool. Each attempt of one call gets the same `idempotency_key`.
