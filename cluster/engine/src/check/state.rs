@@ -17,8 +17,8 @@ use super::indexes::IndexCheck;
 use super::losses::add_state_loss;
 use super::tally::{Item, Place, Tally};
 
-const CONVERT_FIELD: &str =
-    "keep a type that reads the stored value, convert it with `#[object(migrate = …)]`, or edit the state";
+const CONVERT_FIELD: &str = "keep a type that reads the stored value, for example with `#[serde(default)]` on a new \
+    member; convert it with `#[object(migrate = …)]`, or edit the state";
 const CONVERT_ENTRIES: &str = "keep types that read the stored entries, for example with `#[serde(alias = \"…\")]` or \
     `#[serde(default)]`; or convert them with `Map::migrate` or `Log::migrate`, and accept this finding";
 const USE_READER: &str = "deploy a build that has the migrated fields, or convert them back with `migrate`; on this \
