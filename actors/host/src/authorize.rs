@@ -106,7 +106,7 @@ pub(crate) fn recheck<P: Port>(
             let owner = owner(env, &work.headers).map(|owner| ResultOwner { has_no_effects: true, ..owner });
             Ok(Some(Outcome { owner: owner.map(Box::new), ..Outcome::failure(refusal(&work.headers)) }))
         }
-        Err(fault) => Err(AttemptFault { failure: conceal(env, service, &work.target, &fault), kind: fault.kind }),
+        Err(fault) => Err(AttemptFault { failure: conceal(env, service, &work.target, &fault), ..fault }),
     }
 }
 
@@ -151,7 +151,7 @@ fn decide(
     let key = target.key.as_deref().unwrap_or_default();
     let request = AccessRequest::new(operation, key, name, headers, !state.fields.is_empty());
     let decided = marker::in_phase(CodePhase::Authorize, || catch(|| instance.authorize(handler, &request)));
-    let is_allowed = decided.map_err(|panic| AttemptFault::panic(&panic))?;
+    let is_allowed = decided.map_err(AttemptFault::panic)?;
     *state.instance = Some(instance);
     Ok(is_allowed)
 }

@@ -1,12 +1,13 @@
 //! The causes of failed attempts.
 
-use abide_model::command::Next;
+use abide_model::command::{Next, Target};
 use abide_model::error::{HANDLER_PANIC, NO_CODE, STATE_MISMATCH};
 use abide_model::limits;
-use abide_model::protocol::Failure;
+use abide_model::protocol::{Failure, Metadata, PLACE_METADATA};
 use abide_sdk::__private::needs_other_code;
 use abide_sdk::service::StateError;
 
+use crate::guard::CaughtPanic;
 use crate::metrics::{FailureKind, ShardMetrics};
 use crate::port::Refusal;
 
@@ -14,12 +15,27 @@ use crate::port::Refusal;
 pub(crate) struct AttemptFault {
     pub(crate) kind: FailureKind,
     pub(crate) failure: Failure,
+    /// The source location of a panic. It is not part of `failure`, because callers must not see it.
+    pub(crate) place: Option<String>,
 }
 
 impl AttemptFault {
-    pub(crate) fn panic(message: &str) -> Self {
-        let failure = coded(HANDLER_PANIC, format!("handler panicked: {message}"));
-        Self { kind: FailureKind::Panic, failure }
+    pub(crate) fn panic(panic: CaughtPanic) -> Self {
+        let failure = coded(HANDLER_PANIC, format!("handler panicked: {}", panic.message));
+        Self { kind: FailureKind::Panic, failure, place: panic.place }
+    }
+
+    /// Adds the place of a panic to the failure, unless `next` hands that failure to the caller.
+    pub(crate) fn located(mut self, next: Next) -> Self {
+        if let Some(value) = self.place.take().filter(|_| !matches!(next, Next::Fail(_))) {
+            self.failure.metadata.push(Metadata { key: PLACE_METADATA.to_owned(), value });
+        }
+        self
+    }
+
+    /// Like [`Self::located`], for a turn. The failure of a part ends its transaction, whatever `next` is.
+    pub(crate) fn located_in_turn(self, next: Next, target: &Target) -> Self {
+        if target.part.is_some() { self } else { self.located(next) }
     }
 
     pub(crate) fn state(error: &StateError) -> Self {
@@ -30,7 +46,11 @@ impl AttemptFault {
             );
             return Self::missing(Failure::coded(503, NO_CODE, truncated(text)));
         }
-        Self { kind: FailureKind::Mismatch, failure: coded(STATE_MISMATCH, format!("{STATE_MISMATCH}: {error}")) }
+        Self {
+            kind: FailureKind::Mismatch,
+            failure: coded(STATE_MISMATCH, format!("{STATE_MISMATCH}: {error}")),
+            place: None,
+        }
     }
 
     /// The code that an invocation is pinned to is not in this build.
@@ -44,13 +64,17 @@ impl AttemptFault {
              beside the new ones, register the old deployment again, or move the invocation with `resume` to another version"
         );
         // Reports recognise this wait by its number.
-        Self { kind: FailureKind::NoCode, failure: Failure::coded(u32::from(NO_CODE.0), NO_CODE, truncated(text)) }
+        Self {
+            kind: FailureKind::NoCode,
+            failure: Failure::coded(u32::from(NO_CODE.0), NO_CODE, truncated(text)),
+            place: None,
+        }
     }
 
     /// Creates the fault for a handler that this build does not bind, or whose kind changed since the invocation was
     /// accepted.
     pub(crate) fn missing(failure: Failure) -> Self {
-        Self { kind: FailureKind::NoCode, failure }
+        Self { kind: FailureKind::NoCode, failure, place: None }
     }
 
     /// Creates the fault for an accepted message whose argument this build cannot decode.
@@ -73,11 +97,11 @@ impl AttemptFault {
     }
 
     pub(crate) fn mismatch(failure: Failure) -> Self {
-        Self { kind: FailureKind::Mismatch, failure: kept(failure) }
+        Self { kind: FailureKind::Mismatch, failure: kept(failure), place: None }
     }
 
     pub(crate) fn error(failure: Failure) -> Self {
-        Self { kind: FailureKind::Error, failure: kept(failure) }
+        Self { kind: FailureKind::Error, failure: kept(failure), place: None }
     }
 }
 
@@ -126,8 +150,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn place_of_a_panic_is_stored_only_if_no_caller_receives_the_failure() {
+        let place = |next, target: &Target| {
+            let fault = AttemptFault::panic(CaughtPanic { message: "boom".into(), place: Some("app.rs:7:9".into()) });
+            fault.located_in_turn(next, target).failure.fact(PLACE_METADATA).map(str::to_owned)
+        };
+        let single = Target::default();
+        let part = Target { part: Some(Box::default()), ..Target::default() };
+        assert_eq!(place(Next::RetryAfter(1), &single).unwrap(), "app.rs:7:9");
+        assert_eq!(place(Next::Pause(true), &single).unwrap(), "app.rs:7:9");
+        assert_eq!(place(Next::Fail(true), &single), None);
+        assert_eq!(place(Next::RetryAfter(1), &part), None);
+    }
+
+    #[test]
     fn long_panics_are_cut_between_characters() {
-        let fault = AttemptFault::panic(&"ä".repeat(limits::FAILURE_MESSAGE_BYTES_MAX));
+        let fault =
+            AttemptFault::panic(CaughtPanic { message: "ä".repeat(limits::FAILURE_MESSAGE_BYTES_MAX), place: None });
         assert!(fault.failure.message.len() <= limits::FAILURE_MESSAGE_BYTES_MAX);
         let long = Failure::new(500, "x".repeat(limits::FAILURE_MESSAGE_BYTES_MAX + 1));
         assert_eq!(AttemptFault::error(long).failure.message.len(), limits::FAILURE_MESSAGE_BYTES_MAX);

@@ -347,7 +347,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
             let failure = Failure { message: format!("AB{:04}: {}", failure.code, failure.message), ..failure };
             Err(AttemptFault::mismatch(failure))
         }
-        Err(panic) => Err(AttemptFault::panic(&panic)),
+        Err(panic) => Err(AttemptFault::panic(panic)),
     }
 }
 

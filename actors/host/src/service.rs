@@ -202,6 +202,10 @@ pub(crate) fn fail_call<P: Port>(
     let OwnedCall { partition, invoke, responder } = call.into_owned();
     let id = invoke.id()?;
     let next = env.next(Some((service, handler)), 1);
+    let fault = match &invoke.target {
+        Some(target) => fault.located_in_turn(next, target),
+        None => fault,
+    };
     let body = Body::AttemptFailed(AttemptFailed {
         id: invoke.id.clone(),
         accept: Some(invoke),
@@ -263,7 +267,7 @@ fn run_attempt<P: Port>(env: &Rc<Env<P>>, mut start: StartAttempt) {
     let ended = run_stored(env, service, handler, state, &start.work).map_err(|fault| {
         let next =
             env.next_for(&fault, Some((service, handler)), start.attempt, start.failures + 1, start.work.awaited);
-        FailedTurn::new(&env.metrics, fault, next)
+        FailedTurn::new(&env.metrics, fault.located_in_turn(next, &start.work.target), next)
     });
     end_attempt(env, &start, ended);
 }

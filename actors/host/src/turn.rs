@@ -123,7 +123,7 @@ pub(crate) fn instantiate(
     match marker::in_phase(CodePhase::Load, || catch(load)) {
         Ok(Ok(instance)) => Ok(LoadedInstance { code: Guarded::new(instance), baseline: Baseline::default() }),
         Ok(Err(error)) => Err(AttemptFault::state(&error)),
-        Err(panic) => Err(AttemptFault::panic(&panic)),
+        Err(panic) => Err(AttemptFault::panic(panic)),
     }
 }
 
@@ -167,7 +167,7 @@ fn run_turn<P: Port>(
     env.count_turn(service, handler, begun.elapsed());
     let (value, SavedState { mut fields, mut collections }, sends, cancels, removal) = match ran {
         Ok(done) => done?,
-        Err(panic) => return Err(TurnError::Broken(AttemptFault::panic(&panic))),
+        Err(panic) => return Err(TurnError::Broken(AttemptFault::panic(panic))),
     };
     let awaits_upgrade = |failure| TurnError::Broken(AttemptFault::missing(failure));
     if let Some(removal) = &removal {
@@ -312,7 +312,7 @@ fn run_read<P: Port>(
             Err(too_large(format!("the result has {} bytes, more than {max}", value.len())))
         }
         Ok(result) => result.map_err(|failure| TurnError::Failed(bounded(failure, max))),
-        Err(panic) => Err(TurnError::Broken(AttemptFault::panic(&panic))),
+        Err(panic) => Err(TurnError::Broken(AttemptFault::panic(panic))),
     }
 }
 

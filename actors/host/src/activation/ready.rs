@@ -515,7 +515,7 @@ impl<P: Port> Activation<P> {
             let handler = resolved.ok().map(|handler| (&*self.service, handler));
             let attempt = due.map_or(1, |due| due.attempt);
             let next = self.env.next_for(&fault, handler, attempt, failures, item.work.awaited);
-            FailedTurn::new(&self.env.metrics, fault, next)
+            FailedTurn::new(&self.env.metrics, fault.located_in_turn(next, &item.work.target), next)
         });
         self.end_item(item, due, ended)
     }

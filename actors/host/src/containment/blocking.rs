@@ -3,7 +3,6 @@
 //! Each handler has its own limit, so actions that hang cannot take the threads of another handler.
 
 use std::collections::BTreeMap;
-use std::panic::resume_unwind;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::watchdog::ThreadRole;
 use super::{Containment, STACK_BYTES, marker};
-use crate::guard::{Guarded, catch};
+use crate::guard::{CaughtPanic, Guarded, catch};
 use crate::rotation::GroupId;
 use crate::trace::LogScope;
 
@@ -45,7 +44,7 @@ impl BlockingThreads for Containment {
         let call = BlockingCall { containment: self.clone(), scope, log: LogScope::current(), job, reply };
         // A flow may stop polling a step. The wait is a separate task, so that such a step keeps no unused permit.
         tokio::spawn(call.start());
-        Box::pin(async { Some(output.await.ok()?.unwrap_or_else(|panic| resume_unwind(Box::new(panic)))) })
+        Box::pin(async { Some(output.await.ok()?.unwrap_or_else(|panic| panic.resume())) })
     }
 }
 
@@ -54,8 +53,7 @@ struct BlockingCall {
     scope: HoldScope,
     log: Option<LogScope>,
     job: BlockingJob,
-    /// An error is the message of a panic.
-    reply: oneshot::Sender<Result<BlockingOutput, String>>,
+    reply: oneshot::Sender<Result<BlockingOutput, CaughtPanic>>,
 }
 
 impl BlockingCall {

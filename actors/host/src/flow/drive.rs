@@ -33,7 +33,7 @@ use crate::containment::marker;
 use crate::env::Env;
 use crate::event::StartAttempt;
 use crate::fault::AttemptFault;
-use crate::guard::catch;
+use crate::guard::{CaughtPanic, catch};
 use crate::metrics::FailureKind;
 use crate::port::{HostRequest, Job, Port};
 use crate::trace::Propagation;
@@ -100,7 +100,7 @@ enum PollOutcome {
     Panicked {
         /// Messages produced before the panic.
         messages: Vec<RawMessage>,
-        panic: String,
+        panic: CaughtPanic,
     },
 }
 
@@ -247,7 +247,7 @@ impl<P: Port> AttemptTask<P> {
                 PollOutcome::Panicked { messages, panic } => {
                     self.take_retries(slot, self.replayed);
                     let (fault, next) = match self.append(slot, messages).await {
-                        Appended::Yes => (AttemptFault::panic(&panic), None),
+                        Appended::Yes => (AttemptFault::panic(panic), None),
                         Appended::GivenUp => return,
                         Appended::Failed(failure, next) => (fault_of(failure), next),
                     };
@@ -461,7 +461,7 @@ impl<P: Port> AttemptTask<P> {
             },
             Some(next) => next,
         };
-        let mut failure = fault.failure;
+        let mut failure = fault.located(next).failure;
         if matches!(next, Next::Fail(_)) {
             // Callers see this failure, so remove the debugging details.
             failure
