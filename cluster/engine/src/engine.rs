@@ -537,29 +537,36 @@ impl Engine {
         found(id, self.0.router.route_output(self.0.router.partition(id), id).await)
     }
 
-    /// Sends a named signal to an invocation.
+    /// Sends a program's named signal to an invocation, without checking its type.
     pub async fn signal(
         &self,
         target: InvocationId,
         name: String,
         result: SignalResult,
     ) -> Result<Answer, EngineError> {
-        self.answer(target, SignalId::Name(name), result).await
+        self.send_signal(target, SignalId::Name(name), result).await
     }
 
     /// Sends an operator's signal. Operators may complete an awakeable by number without its token.
     ///
     /// # Errors
-    /// Fails like [`Engine::complete_awakeable`].
+    /// Returns [`EngineError::Invalid`] if the flow waits for a value of another type.
     pub async fn answer(
         &self,
         target: InvocationId,
         signal: SignalId,
         mut result: SignalResult,
     ) -> Result<Answer, EngineError> {
-        if let SignalId::Index(number) = signal {
-            self.0.validator.check_awakeable(target, number, None, &mut result).await?;
-        }
+        self.0.validator.check_answer(target, signal.clone(), None, &mut result).await?;
+        self.send_signal(target, signal, result).await
+    }
+
+    async fn send_signal(
+        &self,
+        target: InvocationId,
+        signal: SignalId,
+        result: SignalResult,
+    ) -> Result<Answer, EngineError> {
         let body = Body::Signal(Signal {
             target: Bytes::copy_from_slice(&target.to_bytes()),
             signal: Some(signal),
@@ -574,7 +581,8 @@ impl Engine {
     /// # Errors
     /// Returns [`EngineError::Invalid`] if the flow cannot decode the value. The awakeable then stays open.
     pub async fn complete_awakeable(&self, id: AwakeableId, mut result: SignalResult) -> Result<Answer, EngineError> {
-        self.0.validator.check_awakeable(id.invocation, id.signal, Some(id.token_bytes()), &mut result).await?;
+        let signal = SignalId::Index(id.signal);
+        self.0.validator.check_answer(id.invocation, signal, Some(id.token_bytes()), &mut result).await?;
         let body = Body::Signal(Signal::completing(id, Some(result)));
         self.0.router.order_at(id.invocation.partition_key, body).await
     }

@@ -353,12 +353,26 @@ impl Attempt {
         Some(check(body))
     }
 
+    /// Like [`Self::check_awakeable`], for the next signal `name`. Returns `None` if the code does not wait for it yet.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn check_signal(mut self, name: String, body: &[u8]) -> Option<Result<(), String>> {
+        // Dropping the attempt would end its waits.
+        self.rehearse_in_place().ok()?;
+        let check = self.replay.borrow().signal_check(name)?;
+        Some(check(body))
+    }
+
     /// Replays the journal and stops, without starting a step or sending a message. Use it to test new code against
     /// existing journals.
     ///
     /// # Errors
     /// Returns the journal mismatch, or any other failure of the attempt.
     pub fn rehearse(mut self) -> Result<(), Failure> {
+        self.rehearse_in_place()
+    }
+
+    fn rehearse_in_place(&mut self) -> Result<(), Failure> {
         self.replay.borrow_mut().rehearse();
         match self.poll(&mut Context::from_waker(std::task::Waker::noop())) {
             Progress::Failed { failure, .. } => Err(failure),

@@ -362,8 +362,11 @@ impl Flow {
     }
 
     /// Waits for the next signal of this name.
+    ///
+    /// The future returns a [`Terminal`] if the value is not a `T`. While the flow waits, the admin API and the web UI
+    /// refuse such a value, so that an operator can correct it.
     pub fn signal<T: DeserializeOwned + 'static>(&self, name: impl Into<String>) -> Awaited<T> {
-        let op = self.replay.borrow_mut().begin_signal(SignalId::Name(name.into()));
+        let op = self.replay.borrow_mut().begin_named_signal(name.into(), |body| wire::decode::<T>(body).map(drop));
         Operation::new(&self.replay, op)
     }
 

@@ -14,7 +14,7 @@ use abide_model::command::StateEdit;
 use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::protocol::credentials::MASK;
-use abide_model::protocol::{Input, SignalResult};
+use abide_model::protocol::{Input, SignalId, SignalResult};
 use abide_model::table::Journals;
 use abide_model::view::View as _;
 use abide_sdk::__private::{EntryFit, collection_fields};
@@ -33,10 +33,12 @@ use super::{Inspection, replay};
 use crate::clock;
 use crate::request::EngineError;
 
-/// Longest time spent on finding the type of an awakeable. After that, any JSON is accepted.
+/// Longest time spent on finding the type of an awakeable or signal. After that, any JSON is accepted.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Most journal pages that are replayed for an operator's answer. The holder of an awakeable's id gets one page.
+const OPERATOR_PAGES_MAX: usize = 16;
 
-/// Runs the types of the bound code on edits and on the values of awakeables.
+/// Runs the types of the bound code on edits and on the values of awakeables and signals.
 #[derive(Clone)]
 pub struct Validator {
     router: RequestRouter,
@@ -101,12 +103,12 @@ impl Validator {
         checked.map_err(EngineError::invalid)
     }
 
-    /// Checks that flow `id` can read `result` from its awakeable number `signal`. Operators need no `token`. Removes a
+    /// Checks that flow `id` can read `result` from an awakeable or signal. Operators need no `token`. Removes a
     /// byte-order mark from the value for a native flow.
-    pub(super) async fn check_awakeable(
+    pub(super) async fn check_answer(
         &self,
         id: InvocationId,
-        signal: u32,
+        signal: SignalId,
         token: Option<Bytes>,
         result: &mut SignalResult,
     ) -> Result<(), EngineError> {
@@ -115,13 +117,15 @@ impl Validator {
             SignalResult::Void(_) => Bytes::new(),
             SignalResult::Failure(_) => return Ok(()),
         };
+        let remedy = match signal {
+            SignalId::Index(_) => "the awakeable stays open",
+            SignalId::Name(_) => "the flow still waits for the signal",
+        };
         let validator = self.clone();
         let check = async move {
             let found = timeout(CHECK_TIMEOUT, validator.check_body(id, signal, token, body.clone())).await;
             match found.unwrap_or_else(|_| Err(Refusal::NotLeader.into())) {
-                Ok(checked) => {
-                    checked.map_err(|reason| EngineError::invalid(format!("{reason}; the awakeable stays open")))
-                }
+                Ok(checked) => checked.map_err(|reason| EngineError::invalid(format!("{reason}; {remedy}"))),
                 // Unlike this read, the completion itself waits for a leader.
                 Err(refused) => check_json(&body).ok().filter(|json| *json == body).ok_or(refused),
             }
@@ -146,10 +150,11 @@ impl Validator {
     async fn check_body(
         &self,
         id: InvocationId,
-        signal: u32,
+        signal: SignalId,
         token: Option<Bytes>,
         body: Bytes,
     ) -> Result<Result<Bytes, String>, EngineError> {
+        let pages_max = if token.is_none() { OPERATOR_PAGES_MAX } else { 1 };
         let Some(flow) = self.addressed_flow(id, token).await? else { return Ok(Ok(body)) };
         let Ok(code) = replay::code(&self.registry, &flow) else { return Ok(check_json(&body)) };
         if code.remote().is_some() {
@@ -160,8 +165,7 @@ impl Validator {
             Some(key) => self.inspection.state(ObjectId { service: flow.service, key }).await?.fields,
             None => Default::default(),
         };
-        // One page of the journal bounds the cost of the replay.
-        let Some(mut flow) = self.unmasked_flow(id).await? else { return Ok(check_json(&body)) };
+        let Some(mut flow) = self.unmasked_flow(id, pages_max).await? else { return Ok(check_json(&body)) };
         let body = check_json(&body).unwrap_or(body);
         let value = body.clone();
         let now = clock::now();
@@ -170,7 +174,11 @@ impl Validator {
         let site = CodeSite { service: &service, handler: &handler, key: &key, invocation: Some(id) };
         let typed = self.run_user_code(site, move || {
             flow.state = fields.into_iter().map(|(field, value)| (field, Binary(value.into()))).collect();
-            replay::attempt(&code, &flow, now).ok()?.check_awakeable(signal, &value)
+            let attempt = replay::attempt(&code, &flow, now).ok()?;
+            match signal {
+                SignalId::Index(number) => attempt.check_awakeable(number, &value),
+                SignalId::Name(name) => attempt.check_signal(name, &value),
+            }
         });
         Ok(match typed.await?.flatten() {
             Some(Ok(())) => Ok(body),
@@ -181,21 +189,37 @@ impl Validator {
         })
     }
 
-    /// Returns the flow with its stored journal, if that fits in one page. The flow may verify a credential, so none is
-    /// masked. Never show the result to a client.
-    async fn unmasked_flow(&self, id: InvocationId) -> Result<Option<Recording>, EngineError> {
+    /// Returns the flow with its stored journal, if that fits in `pages_max` pages. The flow may verify a credential,
+    /// so none is masked. Never show the result to a client.
+    async fn unmasked_flow(&self, id: InvocationId, pages_max: usize) -> Result<Option<Recording>, EngineError> {
+        let mut journal = Vec::new();
+        let mut from = 0;
+        for _ in 0..pages_max {
+            let Some((mut page, next)) = self.unmasked_page(id, from).await? else { break };
+            journal.append(&mut page.journal);
+            let Some(next) = next else { return Ok(Some(Recording { journal, ..page })) };
+            from = next;
+        }
+        Ok(None)
+    }
+
+    async fn unmasked_page(
+        &self,
+        id: InvocationId,
+        from: u32,
+    ) -> Result<Option<(Recording, Option<u32>)>, EngineError> {
         self.reader
             .inspect(self.router.partition(id), move |view| {
-                let Some((mut flow, None)) = abide_inspect::recording(view, id, 0)? else { return Ok(None) };
+                let Some((mut flow, next)) = abide_inspect::recording(view, id, from)? else { return Ok(None) };
                 let mask = MASK.as_bytes();
-                for (index, entry) in (0..).zip(&mut flow.journal) {
+                for (index, entry) in (from..).zip(&mut flow.journal) {
                     // Read only masked entries again, because the view may be remote.
                     if entry.payload.0.windows(mask.len()).any(|bytes| bytes == mask) {
                         let Some(row) = view.get::<Journals>(&(id, index))? else { return Ok(None) };
                         entry.payload = Binary(row.message().payload.to_vec());
                     }
                 }
-                Ok(Some(flow))
+                Ok(Some((flow, next)))
             })
             .await
     }

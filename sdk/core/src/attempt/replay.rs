@@ -289,6 +289,11 @@ impl Replay {
         self.observation.awakeable_check(signal)
     }
 
+    /// Returns the check of the wait that takes the next signal `name`, if a rehearsal has begun that wait.
+    pub(super) fn signal_check(&self, name: String) -> Option<BodyCheck> {
+        self.observation.signal_check(self.ops.pending_on(&NotificationId::SignalName(name))?)
+    }
+
     /// Returns whether the journal has commands that the code has not issued yet.
     pub(crate) fn is_replaying(&self) -> bool {
         self.journal.is_replaying()
@@ -457,6 +462,12 @@ impl Replay {
             SignalId::Name(name) => NotificationId::SignalName(name),
         };
         self.begin(on, OpKind::LongWait)
+    }
+
+    pub(crate) fn begin_named_signal(&mut self, name: String, check: BodyCheck) -> OpId {
+        let wait = self.begin_signal(SignalId::Name(name));
+        self.observation.note_signal(wait, check);
+        wait
     }
 
     /// Begins to wait for the id of the invocation that the command staged just before creates.

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use abide_model::protocol::NotificationId;
 
-use super::{BodyCheck, ResultEvent};
+use super::{BodyCheck, OpId, ResultEvent};
 use crate::observer::{self, Observer};
 
 /// An attempt in production has no observer and is no rehearsal.
@@ -26,6 +26,8 @@ pub(super) struct Observation {
 struct RehearsalNotes {
     /// The types of the awakeables, by signal number.
     awakeables: BTreeMap<u32, BodyCheck>,
+    /// The types of the waits for named signals. Each wait for a name can have another type.
+    signals: BTreeMap<OpId, BodyCheck>,
 }
 
 impl Observation {
@@ -52,6 +54,16 @@ impl Observation {
     /// Returns the check for awakeable number `signal`, if a rehearsal has reached it.
     pub(super) fn awakeable_check(&self, signal: u32) -> Option<BodyCheck> {
         self.rehearsal.as_ref()?.awakeables.get(&signal).copied()
+    }
+
+    pub(super) fn note_signal(&mut self, wait: OpId, check: BodyCheck) {
+        if let Some(rehearsal) = &mut self.rehearsal {
+            rehearsal.signals.insert(wait, check);
+        }
+    }
+
+    pub(super) fn signal_check(&self, wait: OpId) -> Option<BodyCheck> {
+        self.rehearsal.as_ref()?.signals.get(&wait).copied()
     }
 
     pub(super) fn observer(&self) -> Option<&dyn Observer> {
