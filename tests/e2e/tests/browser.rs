@@ -3,6 +3,7 @@
 mod editing;
 mod pages;
 mod tasks;
+mod timeline;
 mod truth;
 
 use e2e::{Browser, Process, Program, told, wait};

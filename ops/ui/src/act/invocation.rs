@@ -124,6 +124,6 @@ pub(super) async fn answer(visit: &Visit, draft: &Draft) -> Result<Reply, ApiErr
         return Err(invalid_form());
     };
     let body = AnswerBody { value: draft.json("value")?, failure: draft.fields.filled("failure").map(str::to_owned) };
-    visit.api.send(Method::POST, path(draft).join(kind).join(name), &body).await?;
+    visit.api.send(Method::POST, path(draft).join(kind).join(name), &body).await.map_err(|error| error.at("value"))?;
     Ok(Reply::Done("Sent the answer".to_owned()))
 }

@@ -1,6 +1,7 @@
 //! The page of one invocation: its wait chain, timeline, failures and available orders.
 
 mod details;
+mod search;
 mod steps;
 mod timeline;
 
@@ -9,6 +10,7 @@ use abide_api::{Attempt, Cause, Invocation, InvocationDetails, Next, Outcome, St
 use axum::http::StatusCode;
 use maud::{Markup, html};
 
+use self::search::StepFilter;
 use super::PageContent;
 use crate::act::{Action, Subject, invocation};
 use crate::address::Address;
@@ -22,7 +24,14 @@ pub(super) async fn page(visit: &Visit, id: &str) -> Result<PageContent, ApiErro
         Err(error) if error.status == StatusCode::NOT_FOUND => return Ok(gone(id)),
         found => found?,
     };
-    let (lines, details) = tokio::join!(steps::load(visit, &found), details::card(visit, &found));
+    let filter = StepFilter::of(&visit.here);
+    let lines = async {
+        match &filter {
+            Some(filter) => filter.lines(visit, &found).await,
+            None => steps::load(visit, &found).await,
+        }
+    };
+    let (lines, details) = tokio::join!(lines, details::card(visit, &found));
     let title = html! { span { (text::name(&found.target)) } " " (widget::status(&found)) };
     let body = html! {
         (widget::parent("Invocations", &Address::list("")))
@@ -31,24 +40,31 @@ pub(super) async fn page(visit: &Visit, id: &str) -> Result<PageContent, ApiErro
             div {
                 (situation(visit, &found))
                 (transaction::card(found.transaction.as_deref()))
-                (widget::or_error(lines, |lines| timeline::card(&found, &lines)))
+                (widget::or_error(lines, |lines| timeline::card(&found, &lines, search::tools(visit, &found, &lines))))
                 @if !widget::is_postponed(&found) { (attempts(&found)) }
             }
             div { (details::payloads(visit, &found)) (details) }
         }
         (widget::command(&format!("abide invocations describe {}", found.id)))
     };
-    Ok(PageContent::new(&found.target, body))
+    // A search reads the whole journal, which is too costly for live updates.
+    Ok(PageContent { is_live: filter.is_none(), ..PageContent::new(&found.target, body) })
+}
+
+fn retention_advice() -> Markup {
+    text::prose(
+        "Set `journal_retention` on the handler to keep the steps and the input of its next calls. \
+         In Rust: `#[handler(journal_retention = \"1d\")]`",
+    )
 }
 
 /// Renders the page of an unknown invocation. An open page also changes to this when its invocation ends and is not
 /// retained.
 fn gone(id: &str) -> PageContent {
-    let advice = html! { "Set " code { "journal_retention" } " on a handler to keep its invocations longer." };
     let body = html! {
         (widget::parent("Invocations", &Address::list("")))
         (widget::heading("Invocation not found", html! { code { (id) } }, ""))
-        div class="card" { (widget::empty(icon::SEARCH, "It has ended and was not kept, or it never existed.", advice)) }
+        div class="card" { (widget::empty(icon::SEARCH, "It has ended and was not kept, or it never existed.", retention_advice())) }
     };
     PageContent { status: StatusCode::NOT_FOUND, ..PageContent::new("Invocation not found", body) }
 }
@@ -93,7 +109,7 @@ fn answer(visit: &Visit, last: &WhyLink) -> Markup {
     };
     let action = Action::new(visit, Subject::Answer, &order).with("id", &last.invocation_id);
     let controls = html! {
-        input name="value" aria-label={ "Answer for " (last.target) } placeholder="JSON, such as \"yes\"" required autocomplete="off";
+        input name="value" aria-label={ "Answer for " (last.target) } placeholder="The value, as JSON" required autocomplete="off";
         button class="primary" { "Answer" }
         (widget::more(action.opens("Reject, or answer without a value")))
     };

@@ -25,6 +25,12 @@ pub(crate) fn inline(value: &str) -> Markup {
     }
 }
 
+/// Renders the start of a value, for a row that shows the rest elsewhere.
+pub(crate) fn preview(value: &Content) -> Markup {
+    let text = value.value.as_ref().or(value.value_base64.as_ref()).filter(|text| !text.is_empty());
+    html! { @if let Some(text) = text { code { (annotated(&text::excerpt(text, INLINE_CHARS_MAX))) } } }
+}
+
 pub(crate) fn block(value: &str, what: &str) -> Markup {
     html! { div class="block" { pre tabindex="0" { (annotated(&json::pretty(value))) } (super::copy(what)) } }
 }

@@ -44,7 +44,7 @@ async fn pages(process: &Process) -> Vec<(String, &'static str)> {
 }
 
 /// Checks the open page with axe-core in both themes, and checks the size and the origin of its resources.
-async fn audit(browser: &Browser) {
+pub(super) async fn audit(browser: &Browser) {
     let loaded = "return performance.getEntries().filter(entry => entry.encodedBodySize >= 0).map(entry => \
                   [entry.name, entry.name.startsWith(location.origin), entry.encodedBodySize])";
     let loaded: Vec<(String, bool, u64)> = serde_json::from_value(browser.run(loaded).await).unwrap();

@@ -22,7 +22,7 @@ pub(super) fn payloads(visit: &Visit, found: &InvocationDetails) -> Markup {
             h2 { "Input" }
             @match found.journal.first() {
                 Some(input) => (value::block_content(&input.value, "input")),
-                None => { p class="hint" { "Not kept" } }
+                None => { p class="hint" { "Not kept. The option " code { "journal_retention" } " keeps it." } }
             }
             @if let Some(outcome @ Outcome::Success { .. }) = &found.outcome { h2 { "Result" } (value::outcome(outcome)) }
         }

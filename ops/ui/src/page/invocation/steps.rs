@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
-use abide_api::{Cause, InvocationDetails, Journal, JournalEntry, Millis, Signal, SpentOn, Status, Time};
+use abide_api::{Cause, Content, InvocationDetails, Journal, JournalEntry, Millis, Signal, SpentOn, Status, Time};
 use futures_util::future::join_all;
 use maud::{Markup, html};
 
@@ -20,7 +20,7 @@ const CHILDREN_MAX: usize = 24;
 const CHILD_ENTRIES_MAX: u32 = 20;
 
 pub(super) enum Line {
-    Step(Step),
+    Step(Box<Step>),
     /// A notice about omitted entries.
     Gap(Markup),
 }
@@ -28,13 +28,29 @@ pub(super) enum Line {
 pub(super) struct Step {
     /// The number of calls between the page's invocation and this step.
     pub(super) depth: usize,
+    /// The position in the journal of the page's invocation, if the step is there.
+    pub(super) index: Option<u32>,
+    /// The words of `label` that a filter searches.
+    pub(super) title: String,
     pub(super) label: Markup,
     pub(super) detail: Markup,
+    /// The whole values, of which `detail` shows only the start.
+    pub(super) values: Markup,
+    is_bookkeeping: bool,
+    /// The bookkeeping between this step and the next one.
+    pub(super) folded: Vec<Step>,
     pub(super) kind: SpentOn,
     pub(super) begin: Time,
     pub(super) end: StepEnd,
     pub(super) is_failing: bool,
     callee: Option<String>,
+}
+
+impl Step {
+    /// Returns the id of the step's row. The rows of children have none.
+    pub(super) fn anchor(&self) -> Option<String> {
+        (self.depth == 0).then(|| self.index.map_or_else(|| "current".to_owned(), |index| format!("entry-{index}")))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +72,7 @@ pub(super) async fn load(visit: &Visit, found: &InvocationDetails) -> Result<Vec
         };
         let mut calls: Vec<_> = lines.iter_mut().enumerate().filter_map(callee).collect();
         if calls.is_empty() {
-            return Ok(lines);
+            return Ok(fold(lines));
         }
         let is_cut = calls.len() > budget;
         calls.truncate(budget);
@@ -74,7 +90,7 @@ pub(super) async fn load(visit: &Visit, found: &InvocationDetails) -> Result<Vec
             lines.push(Line::Gap(
                 html! { "Only the first " (CHILDREN_MAX) " calls show their steps. Open a call to see the rest." },
             ));
-            return Ok(lines);
+            return Ok(fold(lines));
         }
     }
 }
@@ -83,7 +99,7 @@ pub(super) async fn load(visit: &Visit, found: &InvocationDetails) -> Result<Vec
 async fn own_lines(visit: &Visit, found: &InvocationDetails) -> Result<Vec<Line>, ApiError> {
     let size = found.journal_size;
     if size <= 2 * WINDOW && found.journal_next.is_none() {
-        return Ok(steps(found, &found.journal, 0..u32::MAX, 0));
+        return Ok(lines_of(found, &found.journal, 0..u32::MAX, 0));
     }
     let tail = size.saturating_sub(WINDOW);
     let from = visit.here.get("from").parse().unwrap_or(0).min(size);
@@ -108,7 +124,7 @@ async fn own_lines(visit: &Visit, found: &InvocationDetails) -> Result<Vec<Line>
             Address::new("/invocations").join(&found.id).join("journal").with("from", start).with("limit", 2 * WINDOW);
         let entries = visit.api.get::<Journal>(path).await?.journal;
         next = entries.last().map_or(start, |last| last.index + 1).min(start + WINDOW);
-        lines.extend(steps(found, &entries, start..next, 0));
+        lines.extend(lines_of(found, &entries, start..next, 0));
     }
     if next < size {
         lines.push(gap(next..size, next));
@@ -125,7 +141,7 @@ fn expand(call: &mut Step, child: &InvocationDetails) -> Vec<Line> {
     if call.end == StepEnd::Unknown {
         call.end = child.completed_at.map_or(StepEnd::Open, StepEnd::At);
     }
-    let mut lines = steps(child, &child.journal, 0..CHILD_ENTRIES_MAX, call.depth + 1);
+    let mut lines = lines_of(child, &child.journal, 0..CHILD_ENTRIES_MAX, call.depth + 1);
     if child.journal_size > CHILD_ENTRIES_MAX {
         lines.push(Line::Gap(html! {
             (CHILD_ENTRIES_MAX) " of " (text::number(child.journal_size.into())) " entries of " a href=(Address::invocation(&child.id)) { (child.target) }
@@ -136,7 +152,16 @@ fn expand(call: &mut Step, child: &InvocationDetails) -> Vec<Line> {
 }
 
 /// Returns a line for each command with an index in `shown`. `entries` must have no gaps.
-fn steps(of: &InvocationDetails, entries: &[JournalEntry], shown: Range<u32>, depth: usize) -> Vec<Line> {
+fn lines_of(of: &InvocationDetails, entries: &[JournalEntry], shown: Range<u32>, depth: usize) -> Vec<Line> {
+    steps(of, entries, shown, depth).map(|step| Line::Step(Box::new(step))).collect()
+}
+
+pub(super) fn steps(
+    of: &InvocationDetails,
+    entries: &[JournalEntry],
+    shown: Range<u32>,
+    depth: usize,
+) -> impl Iterator<Item = Step> {
     let results: HashMap<_, _> = entries
         .iter()
         .filter(|entry| entry.is_notification())
@@ -144,61 +169,115 @@ fn steps(of: &InvocationDetails, entries: &[JournalEntry], shown: Range<u32>, de
         .collect();
     let may_be_open =
         of.status != Status::Completed && entries.last().is_some_and(|last| last.index + 1 >= of.journal_size);
-    let step = |command: &JournalEntry| {
-        let [result, callee] =
-            [command.completion_id, command.invocation_id_completion_id].map(|id| results.get(&id?).copied());
-        let callee = callee.and_then(|entry| entry.invocation_id.clone());
-        let failure = result.and_then(|result| result.failure.as_ref()).or(command.failure.as_ref());
-        // Native code journals a step only after running it.
-        let began =
-            result.and_then(|result| Some(Time(Millis(result.appended_at.0.0.saturating_sub(result.took_ms?.into())))));
-        let end = match result {
-            Some(result) => StepEnd::At(result.appended_at),
-            None if may_be_open && command.completion_id.is_some() => StepEnd::Open,
-            None => StepEnd::Unknown,
-        };
-        let (verb, kind) = describe(command);
-        let name = [&command.target, &command.name, &command.promise, &command.key, &command.invocation_id]
-            .into_iter()
-            .flatten()
-            .next();
-        let label = html! {
-            span class="verb" { (verb) } " "
-            @match (callee.as_ref().or(command.invocation_id.as_ref()), name) {
-                (Some(id), Some(name)) => { a href=(Address::invocation(id)) { (text::name(name)) } }
-                (_, Some(name)) => { (name) }
-                _ => { @if let Some(Signal::Name(name)) = &command.signal { (name) } }
-            }
-            @if let Some(summary) = &command.summary { (text::prose(summary)) }
-            @if let Some(at) = command.wake_up_at.filter(|_| end == StepEnd::Open) { " until " (text::moment(at)) }
-            @if let Some(at) = command.invoke_at { " for " (text::moment(at)) }
-        };
-        let output = result
-            .filter(|result| result.value.value.as_deref() != Some("null"))
-            .map(|result| value::inline_content(&result.value));
-        let detail = html! {
-            (value::inline_content(&command.value))
-            @if let Some(failure) = failure { " " span class="invalid" { (value::message(&failure.message)) } }
-            @else if let Some(output) = output.filter(|output| !output.0.is_empty()) { " → " (output) }
-        };
-        let begin = began.map_or(command.appended_at, |began| began.min(command.appended_at));
-        Line::Step(Step { depth, label, detail, kind, begin, end, is_failing: failure.is_some(), callee })
-    };
-    let is_shown = |entry: &&JournalEntry| {
+    let is_shown = move |entry: &&JournalEntry| {
         // The line of a call already has the child's input and result.
         let is_repeated = depth > 0 && matches!(entry.kind.as_str(), "Input" | "Output");
         shown.contains(&entry.index) && !is_repeated && (!entry.is_notification() || entry.signal.is_some())
     };
-    entries.iter().filter(is_shown).map(step).collect()
+    entries.iter().filter(is_shown).map(move |command| step(command, &results, may_be_open, depth))
+}
+
+fn step(command: &JournalEntry, results: &HashMap<u32, &JournalEntry>, may_be_open: bool, depth: usize) -> Step {
+    let [result, callee] =
+        [command.completion_id, command.invocation_id_completion_id].map(|id| results.get(&id?).copied());
+    let callee = callee.and_then(|entry| entry.invocation_id.clone());
+    let failure = result.and_then(|result| result.failure.as_ref()).or(command.failure.as_ref());
+    // Native code journals a step only after running it.
+    let began =
+        result.and_then(|result| Some(Time(Millis(result.appended_at.0.0.saturating_sub(result.took_ms?.into())))));
+    let end = match result {
+        Some(result) => StepEnd::At(result.appended_at),
+        None if may_be_open && command.completion_id.is_some() => StepEnd::Open,
+        None => StepEnd::Unknown,
+    };
+    let (verb, kind) = describe(command);
+    let names = [&command.target, &command.name, &command.promise, &command.key, &command.invocation_id];
+    let name = match (names.into_iter().flatten().next(), &command.signal) {
+        (Some(name), _) | (None, Some(Signal::Name(name))) => name.as_str(),
+        _ => "",
+    };
+    let summary = command.summary.as_deref().unwrap_or_default();
+    let label = html! {
+        span class="verb" { (verb) } " "
+        @match callee.as_ref().or(command.invocation_id.as_ref()) {
+            Some(id) => { a href=(Address::invocation(id)) { (text::name(name)) } }
+            None => { (name) }
+        }
+        (text::prose(summary))
+        @if let Some(at) = command.wake_up_at.filter(|_| end == StepEnd::Open) { " until " (text::moment(at)) }
+        @if let Some(at) = command.invoke_at { " for " (text::moment(at)) }
+    };
+    let has_value = |value: &&Content| value.value.is_some() || value.value_base64.is_some();
+    let input = Some(&command.value).filter(has_value);
+    let output = result.map(|result| &result.value).filter(|value| value.value.as_deref() != Some("null"));
+    let output = output.filter(has_value);
+    let is_bookkeeping = failure.is_none() && is_bookkeeping(command, began);
+    let show = if is_bookkeeping { value::inline_content } else { value::preview };
+    let detail = html! {
+        @if let Some(input) = input { (show(input)) }
+        @if let Some(failure) = failure { " " span class="invalid" { (value::message(&failure.message)) } }
+        @else if let Some(output) = output { " → " (show(output)) }
+    };
+    let values = html! {
+        @if !is_bookkeeping {
+            @if let Some(input) = input { (value::block_content(input, "value")) }
+            @if let Some(failure) = failure { (value::failure(failure)) }
+            @else if let Some(output) = output { small { "Result" } (value::block_content(output, "result")) }
+        }
+    };
+    Step {
+        depth,
+        index: (depth == 0).then_some(command.index),
+        title: format!("{verb} {name}{summary}"),
+        label,
+        detail,
+        values,
+        is_bookkeeping,
+        folded: Vec::new(),
+        kind,
+        begin: began.map_or(command.appended_at, |began| began.min(command.appended_at)),
+        end,
+        is_failing: failure.is_some(),
+        callee,
+    }
+}
+
+/// Returns whether a command only reads or writes state, or reads the clock. `began` is known for a step that ran code.
+fn is_bookkeeping(command: &JournalEntry, began: Option<Time>) -> bool {
+    match command.kind.as_str() {
+        "Run" => command.name.as_deref() == Some("now") && began.is_none(),
+        kind => kind.contains("State") || matches!(kind, "ReadEntries" | "WriteEntries"),
+    }
+}
+
+/// Moves bookkeeping into the step before it. The steps of a child do not take that of their caller.
+fn fold(lines: Vec<Line>) -> Vec<Line> {
+    let mut kept: Vec<Line> = Vec::new();
+    for line in lines {
+        let Line::Step(step) = line else {
+            kept.push(line);
+            continue;
+        };
+        let mut earlier = kept.iter_mut().rev().map_while(|line| match line {
+            Line::Step(step) => Some(step),
+            Line::Gap(_) => None,
+        });
+        match earlier.find(|owner| owner.depth <= step.depth).filter(|_| step.is_bookkeeping) {
+            Some(owner) => owner.folded.push(*step),
+            None => kept.push(Line::Step(step)),
+        }
+    }
+    kept
 }
 
 /// Returns a line for a current wait that has no journal entry.
 fn unjournaled(of: &InvocationDetails, depth: usize) -> Option<Line> {
     let last_entry =
         of.journal.last().filter(|_| of.journal_next.is_none()).map_or(of.modified_at, |entry| entry.appended_at);
-    let (verb, kind, begin) = match &of.why.as_ref()?.links.first()?.cause {
+    let cause = &of.why.as_ref()?.links.first()?.cause;
+    let (verb, kind, begin) = match cause {
         Cause::Awakeable { .. } => ("Wait for an awakeable", SpentOn::Signals, last_entry),
-        Cause::Signal { .. } => ("Wait for a signal", SpentOn::Signals, last_entry),
+        Cause::Signal { .. } => ("Wait for signal", SpentOn::Signals, last_entry),
         // The wait of `acquire` has the line of its entry.
         Cause::Limit { since, .. } if !is_acquiring(&of.journal) => ("Wait for a permit", SpentOn::Limits, *since),
         Cause::Key { .. } => ("Wait for the key", SpentOn::Start, of.created_at),
@@ -210,10 +289,22 @@ fn unjournaled(of: &InvocationDetails, depth: usize) -> Option<Line> {
         Cause::Code { since } => ("Run", SpentOn::Code, *since),
         _ => return None,
     };
-    let label = html! { span class="verb" { (verb) } };
-    let failure = of.last_failure.as_ref().filter(|_| depth > 0 && matches!(kind, SpentOn::Retries | SpentOn::Paused));
-    let detail = html! { @if let Some(failure) = failure { (value::message(&failure.message)) } };
-    Some(Line::Step(Step { depth, label, detail, kind, begin, end: StepEnd::Open, is_failing: false, callee: None }))
+    let failure = of.last_failure.as_ref().filter(|_| matches!(kind, SpentOn::Retries | SpentOn::Paused));
+    Some(Line::Step(Box::new(Step {
+        depth,
+        index: None,
+        title: verb.to_owned(),
+        label: html! { span class="verb" { (verb) } @if let Cause::Signal { name } = cause { " " (name) } },
+        detail: html! { @if let Some(failure) = failure { span class="invalid" { (value::message(&failure.message)) } } },
+        values: html! {},
+        is_bookkeeping: false,
+        folded: Vec::new(),
+        kind,
+        begin,
+        end: StepEnd::Open,
+        is_failing: false,
+        callee: None,
+    })))
 }
 
 fn is_acquiring(journal: &[JournalEntry]) -> bool {

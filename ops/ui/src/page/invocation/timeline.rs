@@ -44,13 +44,13 @@ fn ticks(total_ms: u64) -> impl Iterator<Item = u64> {
     (1..INTERVALS_MAX).map(move |index| index * interval).filter(move |ms| ms * 10 <= total_ms * 9)
 }
 
-pub(super) fn card(found: &InvocationDetails, lines: &[Line]) -> Markup {
+pub(super) fn card(found: &InvocationDetails, lines: &[Line], tools: Markup) -> Markup {
     if found.completed_at == Some(found.created_at) && found.journal_size <= 1 {
         let empty = widget::empty(icon::LIST, "No steps.", "The call was accepted and completed in one commit.");
         return widget::card("Timeline", "", empty);
     }
     if lines.is_empty() {
-        let advice = text::prose("Set `journal_retention` on the handler to keep its steps.");
+        let advice = super::retention_advice();
         return widget::card("Timeline", "", widget::empty(icon::LIST, "No journal is kept.", advice));
     }
     let now = Time::now();
@@ -73,10 +73,11 @@ pub(super) fn card(found: &InvocationDetails, lines: &[Line]) -> Markup {
                 }
             } }
         }
+        @if found.remembered { footer { span { "This timeline is only in memory, for a while. " (super::retention_advice()) } } }
     };
     widget::card(
         "Timeline",
-        html! { span class="hint" { (text::span(total)) @if found.completed_at.is_none() { " so far" } } },
+        html! { (tools) span class="hint" { (text::span(total)) @if found.completed_at.is_none() { " so far" } } },
         body,
     )
 }
@@ -121,12 +122,8 @@ fn row(step: &Step, axis: &Axis) -> Markup {
     let bar = |class: &str| html! { rect class=(class) x=(percent(from)) y="50%" width=(percent(width)) height="14" rx="3" {} };
     let colour = class(if step.is_failing { SpentOn::Retries } else { step.kind });
     html! {
-        li class="step" {
-            div class={ "label " (colour) } {
-                @for _ in 0..step.depth.min(INDENT_MAX) { i {} }
-                (symbol(step.kind))
-                div { (step.label) " " div class="detail" { (step.detail) } }
-            }
+        li class="step" id=[step.anchor()] {
+            (label(step, colour))
             span class="number" title={ "Began at " (step.begin) } {
                 @if let Some(end) = end { (text::span(text::ms_between(step.begin, end))) }
                 @if step.end == StepEnd::Open { span class="unseen" { " so far" } }
@@ -136,6 +133,35 @@ fn row(step: &Step, axis: &Axis) -> Markup {
                 (bar(colour))
                 @if step.end == StepEnd::Open { (bar("open")) }
             } }
+            (fold(step))
+        }
+    }
+}
+
+fn label(step: &Step, colour: &str) -> Markup {
+    html! {
+        div class={ "label " (colour) } {
+            @for _ in 0..step.depth.min(INDENT_MAX) { i {} }
+            (symbol(step.kind))
+            div { (step.label) " " div class="detail" { (step.detail) } }
+        }
+    }
+}
+
+/// Renders the whole values of a step and the bookkeeping after it. They appear after a click.
+fn fold(step: &Step) -> Markup {
+    let count = step.folded.len();
+    html! {
+        @if count > 0 || !step.values.0.is_empty() {
+            details class="fold" {
+                summary title="Values, and reads and writes of state" {
+                    @if count > 0 { (count) " state" } span class="unseen" { " details of " (step.title) }
+                }
+                div {
+                    (step.values)
+                    @if count > 0 { ol { @for inner in &step.folded { li id=[inner.anchor()] { (label(inner, class(SpentOn::Code))) } } } }
+                }
+            }
         }
     }
 }
