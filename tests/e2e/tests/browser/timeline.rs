@@ -159,8 +159,7 @@ async fn two_rounds_of_an_agent_fit_900_pixels_and_their_state_is_one_click_away
     let round = "Call Budget/acme/reserve, Step llm, Send Budget/acme/settle, Step search, Step fetch, Step summarize";
     assert_eq!(rows.join(", "), format!("Start , {round}, {round}, Sleep , Wait for"));
     browser.sees_no("thinking in round 1").await;
-    browser.run("document.querySelector('li.step summary').ariaLabel = 'First fold'").await;
-    browser.click("", "First fold").await;
+    browser.run("document.querySelector('li.step summary').click()").await;
     browser.sees("Set status \"thinking in round 1\"").await;
     audit(&browser).await;
 
