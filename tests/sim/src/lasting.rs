@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn stall_that_ends_with_its_fault_is_a_violation() {
-        let scenario = Scenario { lasting_fault: Some(LastingFault::LostMessages), ..Scenario::draw_lasting(0) };
+        let mut scenario = Scenario::draw_lasting(0);
+        scenario.lasting_fault = Some(LastingFault::LostMessages);
         let violation = crate::run::play(scenario).violation.unwrap();
         assert_eq!(violation.invariant, Invariant::L13ProgressInFaults, "{violation}");
     }
