@@ -244,10 +244,11 @@ async fn panic_shows_its_file_and_line_to_operators_but_not_to_callers() {
     let process = program.start();
     for target in ["Counter/turn/explode", "Steps/flow/explode"] {
         let id = process.ingress.post(&format!("/{target}/send")).expect().await.invocation();
-        wait::until("the page names the place of the panic", || async {
-            let page = process.admin.get(&format!("/ui/invocations/{id}")).expect().await.text();
+        wait::until("the list of failed steps names the place of the panic", || async {
+            let page = process.admin.get(&format!("/ui/invocations/{id}?failed=true")).expect().await.text();
             let place = page.split_once("always panics (at ").and_then(|(_, rest)| rest.split_once("actors.rs:"));
-            if place.is_some_and(|(_, line)| line.starts_with(char::is_numeric)) { Ok(()) } else { Err(page) }
+            let has_line = place.is_some_and(|(_, line)| line.starts_with(char::is_numeric));
+            if has_line && page.contains("1 matching step.") { Ok(()) } else { Err(page) }
         })
         .await;
     }

@@ -52,6 +52,9 @@ impl StepFilter {
         let mut matches = steps::steps(found, &entries, 0..u32::MAX, 0).filter(|step| self.matches(step));
         let mut lines: Vec<_> = matches.by_ref().take(MATCHES_MAX).map(|step| with_link(found, step)).collect();
         let next = matches.next().and_then(|step| step.index).or(unread);
+        // A step that awaits its retry has no entry yet.
+        let current = steps::unjournaled(found, 0).filter(|_| next.is_none());
+        lines.extend(current.filter(|line| matches!(line, Line::Step(step) if self.matches(step))));
         lines.push(Line::Gap(html! {
             (text::count(lines.len() as u64, "matching step")) ". "
             @if let Some(next) = next { a href=(visit.here.with("from", next)) { "Search the rest" } " · " }

@@ -271,7 +271,7 @@ fn fold(lines: Vec<Line>) -> Vec<Line> {
 }
 
 /// Returns a line for a current wait that has no journal entry.
-fn unjournaled(of: &InvocationDetails, depth: usize) -> Option<Line> {
+pub(super) fn unjournaled(of: &InvocationDetails, depth: usize) -> Option<Line> {
     let last_entry =
         of.journal.last().filter(|_| of.journal_next.is_none()).map_or(of.modified_at, |entry| entry.appended_at);
     let cause = &of.why.as_ref()?.links.first()?.cause;
@@ -293,7 +293,8 @@ fn unjournaled(of: &InvocationDetails, depth: usize) -> Option<Line> {
     Some(Line::Step(Box::new(Step {
         depth,
         index: None,
-        title: verb.to_owned(),
+        // The message of a failed step begins with its name.
+        title: format!("{verb} {}", failure.map_or("", |failure| &failure.message)),
         label: html! { span class="verb" { (verb) } @if let Cause::Signal { name } = cause { " " (name) } },
         detail: html! { @if let Some(failure) = failure { span class="invalid" { (value::message(&failure.message)) } } },
         values: html! {},
@@ -302,7 +303,7 @@ fn unjournaled(of: &InvocationDetails, depth: usize) -> Option<Line> {
         kind,
         begin,
         end: StepEnd::Open,
-        is_failing: false,
+        is_failing: failure.is_some(),
         callee: None,
     })))
 }
