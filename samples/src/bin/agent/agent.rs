@@ -75,6 +75,7 @@ impl Agent {
     #[handler(private, journal_retention = "1d")]
     async fn answer(&mut self, cx: &mut Flow, question: String) -> Result<(), Terminal> {
         self.running = Some(cx.id());
+        self.approval = None;
         self.events.push(Event::Question(question.clone()));
         self.messages.push(Message::User { text: question });
         let result = self.converse(cx).await;

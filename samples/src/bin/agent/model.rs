@@ -36,12 +36,17 @@ pub(crate) trait Model: Send + Sync {
     -> LocalBoxFuture<'a, Result<Reply, ModelError>>;
 }
 
+/// Users see these messages, so they omit the text of the provider. It may quote the key.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ModelError {
     #[error("the model is unavailable ({status})")]
     Busy { status: u16, retry_after: Option<String> },
-    #[error("the model refused the request ({status}): {body}")]
+    #[error("the model refused the request ({status})")]
     Refused { status: u16, body: String },
+    #[error("the model failed during its reply")]
+    Failed { body: String },
+    #[error("the provider cut the reply short ({0})")]
+    Incomplete(&'static str),
     #[error("the model's reply has too many {0}")]
     TooLarge(&'static str),
     #[error("the model's reply broke off: {0}")]
@@ -56,8 +61,8 @@ pub(crate) enum ModelError {
 pub(crate) fn step_error(error: ModelError) -> StepError {
     match &error {
         ModelError::Busy { retry_after, .. } => StepError::retry_after(retry_after.as_ref(), &error),
-        ModelError::Broken(_) | ModelError::Connection(_) => error.into(),
-        ModelError::Refused { .. } | ModelError::TooLarge(_) | ModelError::Output(_) => StepError::terminal(502, error),
+        ModelError::Broken(_) | ModelError::Failed { .. } | ModelError::Connection(_) => error.into(),
+        _ => StepError::terminal(502, error),
     }
 }
 // ANCHOR_END: errors

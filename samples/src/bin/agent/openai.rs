@@ -24,6 +24,7 @@ pub(crate) struct OpenAi {
     client: hyper_util::client::legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     endpoint: Uri,
     headers: HeaderMap,
+    key: Option<String>,
     model: String,
 }
 
@@ -44,7 +45,7 @@ impl OpenAi {
             endpoint.filter(|uri| matches!(uri.scheme_str(), Some("http" | "https"))).ok_or(SetupError::Url)?;
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        if let Some(key) = key {
+        if let Some(key) = &key {
             headers.insert(AUTHORIZATION, format!("Bearer {key}").parse().map_err(|_| SetupError::Key)?);
         }
         let mut roots = rustls::RootCertStore::empty();
@@ -55,7 +56,13 @@ impl OpenAi {
             .with_no_client_auth();
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
         let client = hyper_util::client::legacy::Client::builder(TokioExecutor::new()).build(connector);
-        Ok(Self { client, endpoint, headers, model })
+        Ok(Self { client, endpoint, headers, key, model })
+    }
+
+    fn log_reason(&self, error: &ModelError) {
+        let (ModelError::Refused { body, .. } | ModelError::Failed { body }) = error else { return };
+        let reason = self.key.as_ref().map_or_else(|| body.clone(), |key| body.replace(key, "MODEL_KEY"));
+        tracing::warn!(?reason, "{error}");
     }
 
     fn request(&self, history: &[Message]) -> Request<Full<Bytes>> {
@@ -84,10 +91,12 @@ impl Model for OpenAi {
     ) -> LocalBoxFuture<'a, Result<Reply, ModelError>> {
         Box::pin(async move {
             let response = patiently(self.client.request(self.request(&history))).await?.map_err(connection_error)?;
-            if !response.status().is_success() {
-                return Err(status_error(response).await);
-            }
-            read_events(response.into_body(), on_text).await
+            let result = if response.status().is_success() {
+                read_events(response.into_body(), on_text).await
+            } else {
+                Err(status_error(response).await)
+            };
+            result.inspect_err(|error| self.log_reason(error))
         })
     }
 }
@@ -145,7 +154,7 @@ async fn read_events(mut body: Incoming, on_text: OnText<'_>) -> Result<Reply, M
 fn add_chunk(reply: &mut Reply, chunk: &[u8], on_text: OnText<'_>) -> Result<(), ModelError> {
     let chunk: Value = serde_json::from_slice(chunk).map_err(|error| ModelError::Broken(error.to_string()))?;
     if !chunk["error"].is_null() {
-        return Err(ModelError::Broken(chunk["error"].to_string()));
+        return Err(ModelError::Failed { body: chunk["error"].to_string() });
     }
     reply.tokens = chunk["usage"]["total_tokens"].as_u64().or(reply.tokens);
     let delta = &chunk["choices"][0]["delta"];
@@ -153,9 +162,15 @@ fn add_chunk(reply: &mut Reply, chunk: &[u8], on_text: OnText<'_>) -> Result<(),
         reply.text.push_str(text);
         on_text(text.to_owned())?;
     }
-    // A call arrives in parts that share an index.
+    let finish_reason = &chunk["choices"][0]["finish_reason"];
+    if let Some(reason) = ["length", "content_filter"].into_iter().find(|reason| finish_reason == reason) {
+        return Err(ModelError::Incomplete(reason));
+    }
+    // A call arrives in parts that share an index. Some servers omit it, and begin each call with its id.
     for part in delta["tool_calls"].as_array().into_iter().flatten() {
-        let index = usize::try_from(part["index"].as_u64().unwrap_or(0)).ok();
+        let begins_call = part["id"].as_str().is_some_and(|id| reply.calls.iter().all(|call| call.id != id));
+        let implied = reply.calls.len().saturating_sub(usize::from(!begins_call));
+        let index = part["index"].as_u64().map_or(Some(implied), |index| usize::try_from(index).ok());
         let index = index.filter(|index| *index < tools::CALLS_MAX).ok_or(ModelError::TooLarge("calls"))?;
         reply.calls.resize_with(reply.calls.len().max(index + 1), ToolCall::default);
         let call = &mut reply.calls[index];

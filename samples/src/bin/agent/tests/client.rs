@@ -61,12 +61,31 @@ async fn failures_of_the_provider_are_classified() {
     assert!(matches!(&busy, Err(ModelError::Busy { retry_after: Some(after), .. }) if after == "7"), "{busy:?}");
     let refused = reply_from(StatusCode::UNAUTHORIZED, "bad key").await;
     assert!(matches!(&refused, Err(ModelError::Refused { status: 401, body }) if body == "bad key"), "{refused:?}");
-    for body in ["data: {\"choices\":[]}\n\n", "data: {\"error\":\"overloaded\"}\n\ndata: [DONE]\n\n"] {
-        let broken = reply_from(StatusCode::OK, body).await;
-        assert!(matches!(broken, Err(ModelError::Broken(_))), "{broken:?}");
-    }
+    let broken = reply_from(StatusCode::OK, "data: {\"choices\":[]}\n\n").await;
+    assert!(matches!(broken, Err(ModelError::Broken(_))), "{broken:?}");
+    let cut = reply_from(StatusCode::OK, "data: {\"choices\":[{\"finish_reason\":\"length\"}]}\ndata: [DONE]\n").await;
+    assert!(matches!(cut, Err(ModelError::Incomplete("length"))), "{cut:?}");
     let many = reply_from(StatusCode::OK, "data: {\"choices\":[{\"delta\":{\"tool_calls\":[{\"index\":8}]}}]}\n").await;
     assert!(matches!(many, Err(ModelError::TooLarge("calls"))), "{many:?}");
+}
+
+#[tokio::test]
+async fn error_that_quotes_the_key_is_not_shown() {
+    for status in [StatusCode::UNAUTHORIZED, StatusCode::OK] {
+        let error = reply_from(status, "data: {\"error\":\"secret\"}\ndata: [DONE]\n").await.unwrap_err();
+        assert!(!error.to_string().contains("secret"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn calls_without_an_index_stay_apart() {
+    let body = concat!(
+        r#"data: {"choices":[{"delta":{"tool_calls":[{"id":"a","function":{"name":"one"}},{"id":"b"},"#,
+        r#"{"function":{"name":"two"}}]}}]}"#,
+        "\ndata: [DONE]\n",
+    );
+    let reply = reply_from(StatusCode::OK, body).await.unwrap();
+    assert_eq!(reply.calls.iter().map(|call| &call.name).collect::<Vec<_>>(), ["one", "two"]);
 }
 
 #[tokio::test]
