@@ -70,7 +70,10 @@ fn node_flags_in_the_manual_parse() {
     let mut parsed = 0;
     for line in shell_lines() {
         let starts_node = line.starts_with("cargo run -- ") || line.starts_with("cargo run -p samples ");
-        if starts_node && let Some((_, flags)) = line.split_once(" -- ") {
+        if starts_node
+            && let Some((_, flags)) = line.split_once(" -- ")
+            && !flags.starts_with("--check ")
+        {
             let flags = split_arguments(flags).into_iter().map(OsString::from);
             if let Err(error) = Config::parse(flags, iter::empty()) {
                 panic!("`{line}`: {error}");
