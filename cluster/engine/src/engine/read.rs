@@ -133,7 +133,7 @@ impl PartitionReader {
         tokio::task::spawn_blocking(read).await.map_err(|_| Refusal::OutcomeUnknown)?
     }
 
-    pub(super) fn reads_locally(&self, partition: PartitionId) -> bool {
+    pub(crate) fn reads_locally(&self, partition: PartitionId) -> bool {
         let cluster = self.router.cluster();
         // A follower with critically low space stops taking entries, so a read of its replica would time out.
         let lacks_space = cluster.space().is_critical() && matches!(cluster.route(partition), Route::There(_));

@@ -59,8 +59,9 @@ pub trait ClusterHooks: Send + Sync {
     fn exited(&self, _place: usize, _error: &Fatal) {}
 }
 
+/// Returns whether the node reads `partition` from its own replica. Other inspections block a thread, and so virtual time.
 pub fn has_replica(engine: &Engine, partition: PartitionId) -> bool {
-    engine.cluster().hosts(partition)
+    engine.reader().reads_locally(partition)
 }
 
 pub(super) struct NoHooks;
