@@ -9,7 +9,7 @@
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use abide_model::id::Millis;
 
@@ -38,7 +38,7 @@ pub(crate) fn follow_tokio(epoch: Millis) -> Virtual {
 
 /// Advances this thread's virtual clock without advancing tokio's timers.
 #[cfg(feature = "testing")]
-pub(crate) fn skip(span: std::time::Duration) {
+pub(crate) fn skip(span: Duration) {
     let span = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
     VIRTUAL.set(VIRTUAL.get().map(|(start, epoch)| (start, epoch.plus(span))));
 }
@@ -245,8 +245,18 @@ fn with<T>(f: impl FnOnce(&ProcessClock, i64) -> T) -> T {
     if let Some(node) = NODE.with_borrow(Clone::clone) {
         return f(&node.clock, signed(Millis(Millis::of(node.start.elapsed()))));
     }
-    let (start, clock) = CLOCK.get_or_init(|| (Instant::now(), ProcessClock::new(system())));
+    let (start, clock) = CLOCK.get_or_init(start_clock);
     f(clock, signed(Millis(Millis::of(start.elapsed()))))
+}
+
+/// Starts the clock at the last whole millisecond of the system clock, so that both tick together. A clock that ticked later
+/// would often read 1 ms less, and a delay that starts from such a reading would end early.
+fn start_clock() -> (Instant, ProcessClock) {
+    let now = Instant::now();
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let whole = Millis::of(since);
+    let fraction = since.saturating_sub(Duration::from_millis(whole));
+    (now.checked_sub(fraction).unwrap_or(now), ProcessClock::new(Millis(whole)))
 }
 
 fn signed(time: Millis) -> i64 {
@@ -311,6 +321,15 @@ mod tests {
         let future = present.plus(HOUR as u64);
         assert_eq!([later_of(Millis(1), present), later_of(future, present), later_of(present, future)], [present; 3]);
         assert_eq!(later_of(Millis(0), future), future);
+    }
+
+    #[test]
+    fn new_clock_is_never_behind_the_system_clock() {
+        let (start, clock) = start_clock();
+        while start.elapsed() < Duration::from_millis(5) {
+            let before = signed(system());
+            assert!(clock.wall(signed(Millis(Millis::of(start.elapsed())))) >= before);
+        }
     }
 
     #[test]
