@@ -2,6 +2,17 @@
 //!
 //! Correct code may panic on an invented input, or when it serializes a value that it has consumed. A build with
 //! `panic = "abort"` would end the process, so it omits such calls, and classifies stored members with real values.
+//!
+//! | case | result in a build that aborts |
+//! |---|---|
+//! | a member that only a conversion or handwritten code reads | counts as unknown, and may stay stored |
+//! | a member with `skip_serializing` in a flattened field of the object | the same |
+//! | an enum that writes its tag as an ordinary `String` | variants with the same members count as one struct |
+//! | a missing field beside an unknown one, with `flatten` or `from` | is not stored until a handler changes it |
+//! | `skip_serializing_if` in a struct with `migrate` | an omitted field is stored only if its default is not omitted |
+//!
+//! A write still tests a stored member that its struct does not write back. It decodes the struct with that member
+//! twice, or with an unknown tag. A `deserialize_with` around that struct must return an error instead of panicking.
 
 #[cfg(test)]
 thread_local! {

@@ -10,6 +10,8 @@
 //! | the state is loaded again | run after the load |
 //! | the node loses the partition | are refused, so their callers retry at the next leader |
 //!
+//! The request of a direct call does not count as an attempt for the retry policy.
+//!
 //! A shared turn gets committed state from the driver instead.
 
 use std::collections::VecDeque;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use abide_model::id::Millis;
 use parking_lot::Mutex;
 
+/// Warnings that one handler may log in each period. The next logged one counts those that were omitted.
 const WARNINGS_PER_PERIOD_MAX: u32 = 10;
 const PERIOD_MS: u64 = 60_000;
 

@@ -115,6 +115,8 @@ impl SourceInvocation {
     }
 
     /// Returns whether it may have run code, or has received a signal. An attempt is pinned only with its first command.
+    ///
+    /// A paused call that has no command in its journal has not started, so it runs on Abide.
     pub(super) fn may_have_started(&self, catalog: &Catalog) -> bool {
         let is_waiting = matches!(self.status.as_str(), "scheduled" | "inboxed" | "pending" | "paused");
         self.has_run_code(catalog) || !is_waiting || self.journal().entries > 1

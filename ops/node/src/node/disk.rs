@@ -111,7 +111,7 @@ impl DataDisk {
         }
     }
 
-    /// Returns `false` if there is no room for it yet.
+    /// Returns `false` if there is no room for it yet. It needs twice the reserve as free space.
     fn allocate_ballast(&self, space: DiskSpace) -> bool {
         if space.reserve == 0 || space.free < 2 * space.reserve {
             return false;
