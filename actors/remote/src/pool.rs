@@ -140,7 +140,8 @@ impl Pool {
         });
     }
 
-    /// Reserves a stream on the least busy connection, or on a new one. `fresh` excludes open connections.
+    /// Reserves a stream on the least busy connection, or at a high rate on the oldest open one that has room. `fresh` excludes
+    /// open connections.
     pub(crate) fn reserve(&self, fresh: bool) -> StreamPermit {
         let is_rate_high = self.rate.lock().unwrap_or_else(PoisonError::into_inner).count(Instant::now());
         let mut pool = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
@@ -152,9 +153,9 @@ impl Pool {
         let capacity = |it: &DeploymentConnection| it.stream_limit().unwrap_or(expected).min(STREAMS_MAX);
         let may_share = is_rate_high || own.clone().count() >= SPREAD_CONNECTIONS;
         let free = own.filter(|it| it.streams() < capacity(it) && (!fresh || it.is_opening()));
-        // Only a high rate prefers open connections, because a burst would otherwise fill the first one.
-        let least_busy = free.min_by_key(|it| (is_rate_high && it.is_opening(), it.streams()));
-        let found = least_busy.filter(|it| may_share || it.streams() == 0).cloned();
+        let best =
+            if is_rate_high { free.min_by_key(|it| it.is_opening()) } else { free.min_by_key(|it| it.streams()) };
+        let found = best.filter(|it| may_share || it.streams() == 0).cloned();
         let connection = found.unwrap_or_else(|| {
             let connection = Arc::new(DeploymentConnection {
                 thread,
@@ -192,6 +193,17 @@ mod tests {
             assert_eq!(Arc::ptr_eq(&pool.reserve(false).connection, &first.connection), is_shared);
             tokio::time::advance(RATE_WINDOW).await;
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn attempts_at_a_high_rate_leave_the_spread_connections_idle() {
+        let pool = Pool::default();
+        let spread: Vec<_> = (0..SPREAD_CONNECTIONS).map(|_| pool.reserve(false)).collect();
+        for _ in 0..HIGH_RATE_REQUESTS {
+            drop(pool.reserve(false));
+        }
+        let burst: Vec<_> = (0..SPREAD_CONNECTIONS).map(|_| pool.reserve(false)).collect();
+        assert!(burst.iter().all(|permit| Arc::ptr_eq(&permit.connection, &spread[0].connection)));
     }
 
     #[test]
