@@ -1,12 +1,17 @@
 #!/usr/bin/env bash
 # Measures native orders over time, and compares them with the program in BASELINE. See --help.
-# Needs curl and python3. The variable SHOP replaces the build of `bench-shop`, and may end with settings.
+# `orders.sh bursts` compares a young node with an old one, or two builds, in alternating bursts.
+# Needs curl and python3, and wrk for the bursts. The variable SHOP replaces the build of `bench-shop`, and may end with settings.
 set -euo pipefail
 here=$(dirname "$0")
 # shellcheck source=benches/reference/arguments.sh
 source "$here/reference/arguments.sh"
-check_arguments "$here/reference/orders.py" native "$@"
+case ${1:-} in
+bursts) script=("$here/reference/aged.py" "${@:2}") ;;
+*) script=("$here/reference/orders.py" native "$@") ;;
+esac
+check_arguments "${script[@]}"
 # shellcheck source=benches/reference/long.sh
 source "$here/reference/long.sh"
 provide SHOP bench-shop
-exec "$PYTHON" -B "$here/reference/orders.py" native "$@"
+exec "$PYTHON" -B "${script[@]}"

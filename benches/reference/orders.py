@@ -1,4 +1,4 @@
-"""Changes orders of 2 KB with 64 callers and idempotency keys, and writes tables and plots.
+"""Changes orders of 4 KB with 64 callers and idempotency keys, and writes tables and plots.
 
 `reference.sh orders` compares Abide with Restate. `orders.sh` runs native handlers, and compares them with the
 program in the variable BASELINE if that is set. Each load gets a new cluster.
@@ -33,7 +33,7 @@ from windows import Load, Run, positive
 
 LARGE_FACTOR = 10
 FLOW_ORDERS = 100
-FLOW_LINES = 2_000
+FLOW_LINES = 1_000
 
 
 @dataclass(frozen=True)

@@ -75,7 +75,7 @@ def abide_command(node: ClusterNode, nodes: list[ClusterNode], program: str = "A
         f"--peer={node.peer}",
         "--peer.allow_plain_remote=true",
         "--deployments.loopback=true",
-        *([f"--join={nodes[0].peer}"] if node.number > 0 else []),
+        *([f"--join={nodes[0].peer}"] if node is not nodes[0] else []),
     ]
 
 

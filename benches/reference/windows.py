@@ -16,7 +16,7 @@ from hosts import ComparisonError, Daemon
 from servers import ClusterNode
 
 MIB = 1 << 20
-LINES_PER_KB = 10
+LINES_PER_KB = 5
 BLOCK_BYTES = 512
 # Linux reports CPU time in hundredths of a second.
 TICK_US = 10_000

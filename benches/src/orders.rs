@@ -40,7 +40,7 @@ struct OrdersArgs {
     /// Number of orders, chosen uniformly at random.
     #[arg(long, default_value = "200000")]
     orders: NonZeroUsize,
-    /// Lines of about 100 bytes in each order.
+    /// Lines of about 200 bytes in each order.
     #[arg(long, default_value_t = 20)]
     lines: u64,
     /// Do not create the orders before the load.
