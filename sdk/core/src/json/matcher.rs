@@ -3,6 +3,7 @@
 //! A match means that `serde_json` would write exactly that text. A difference is no error, because a handwritten
 //! `Serialize` may unwrap its results.
 
+use std::fmt::{self, Display};
 use std::io::{self, Write};
 
 use serde::Serialize;
@@ -12,7 +13,7 @@ use serde_json::{Error, Result};
 /// Returns whether `value` encodes as `json`. Returns `false` for a value that contains a `RawValue`.
 #[inline(never)]
 pub(crate) fn encodes_as<T: Serialize + ?Sized>(value: &T, json: &[u8]) -> bool {
-    let mut matcher = JsonMatcher { rest: json, differs: false };
+    let mut matcher = JsonMatcher { rest: json, differs: false, displayed: String::new() };
     matcher.value(value);
     !matcher.differs && matcher.rest.is_empty()
 }
@@ -21,6 +22,8 @@ struct JsonMatcher<'j> {
     /// The text that is left to match.
     rest: &'j [u8],
     differs: bool,
+    /// The buffer for all values that are written through `Display`, such as times.
+    displayed: String,
 }
 
 // The methods with `inline(always)` receive constants, which turn their loops into a few comparisons.
@@ -178,6 +181,15 @@ impl<'a, 'j> Serializer for &'a mut JsonMatcher<'j> {
     }
     leaves! { serialize_str(&str) => |matcher, text| matcher.string(text) }
     leaves! { serialize_unit_struct(&'static str) => |matcher, _name| matcher.literal(b"null") }
+
+    fn collect_str<T: Display + ?Sized>(self, value: &T) -> Result<()> {
+        let mut text = std::mem::take(&mut self.displayed);
+        text.clear();
+        self.differs |= fmt::Write::write_fmt(&mut text, format_args!("{value}")).is_err();
+        self.string(&text);
+        self.displayed = text;
+        Ok(())
+    }
 
     fn serialize_unit(self) -> Result<()> {
         self.serialize_unit_struct("")
@@ -363,6 +375,7 @@ mod tests {
             &json!({ "a": [0, 9, 10, u64::MAX / 10 - 1, u64::MAX, -0.0, 1e300], "": {}, "\\": [[]] }),
         );
         assert_matches_only_its_json(&BTreeMap::from([(-1, std::net::Ipv4Addr::LOCALHOST), (2, 0.into())]));
+        assert_matches_only_its_json(&[format_args!("a\"{}", u64::MAX), format_args!("{}", 'b')]);
     }
 
     #[test]

@@ -38,7 +38,7 @@ pub(crate) struct StateReport {
     pub(crate) has_large_field: bool,
     /// The proof of the struct in a write, if the macros generated its code.
     pub(super) proof: Option<Rc<TypeProof>>,
-    /// The sum over all fields.
+    /// The sum over all fields. It is complete only with sets, or for a plain type.
     pub(super) composition: Composition,
     /// The fields with a `null` that stands for a number or a `Some`.
     pub(super) scans: BTreeMap<String, Scan>,
@@ -233,7 +233,13 @@ pub(super) fn record<T: Serialize + ?Sized>(field: &str, value: &T, json: &[u8])
         report => Ok(report.as_ref().is_some_and(|report| report.sets.is_some())),
     })?;
     examine(field, &|| Structure::of(value));
-    add_scan(field, &mut Scan::of(value, with_sets))
+    if with_sets || needs_scan(json) { add_scan(field, &mut Scan::of(value, with_sets)) } else { Ok(()) }
+}
+
+/// A scan finds the values behind a `null`, and the composition, which only the proof of a plain type reads.
+fn needs_scan(json: &[u8]) -> bool {
+    let has_plain_type = with_report(|report| report.proof.as_ref().is_some_and(|proof| proof.is_plain));
+    has_plain_type == Some(true) || memchr::memmem::find(json, b"null").is_some()
 }
 
 fn examine(field: &str, structure: &dyn Fn() -> Structure) {

@@ -29,7 +29,7 @@ pub struct ReadBack<'a> {
 
 /// The effect of a read-back on the struct.
 pub enum Settlement {
-    /// It equals its copy, or the write is refused.
+    /// It still has the written encoding, or the write is refused.
     Kept,
     /// It has taken fields of its copy, and now has this encoding.
     Replaced(Fields),
@@ -49,6 +49,15 @@ pub(super) struct DecodedCopy<T> {
     entity: T,
     /// The fields that may differ from the original. It is `None` if one of them may hold a collection.
     stale: Option<Vec<&'static str>>,
+    has_same_json: bool,
+}
+
+/// The comparison of the written fields with the encoding of their copy.
+struct Recoding {
+    /// The fields that differ in more than their order.
+    differing: BTreeSet<String>,
+    /// Whether each decoded field has exactly the written bytes.
+    has_same_json: bool,
 }
 
 impl ReadBack<'_> {
@@ -64,6 +73,9 @@ impl ReadBack<'_> {
             return Settlement::NeedsReload;
         }
         entity.__swap(&mut copy.entity, &stale);
+        if copy.has_same_json && T::__LAYOUT.has_separate_fields {
+            return Settlement::Kept;
+        }
         let _offer = JsonOffer::new(self.fields);
         capture(false, || entity.save()).map_or(Settlement::NeedsReload, |(fields, _)| Settlement::Replaced(fields))
     }
@@ -71,11 +83,12 @@ impl ReadBack<'_> {
     /// Returns `None` after a refusal. The callees are not generic, so that all object types share their code.
     pub(super) fn decode<T: Entity>(&mut self, entity: &T) -> Option<DecodedCopy<T>> {
         let mut copy = None;
-        let differing = self.recode(&T::__LAYOUT, &mut |fields| copy.insert(T::load(fields)?).save())?;
+        let Recoding { differing, has_same_json } =
+            self.recode(&T::__LAYOUT, &mut |fields| copy.insert(T::load(fields)?).save())?;
         let copy = copy?;
         let stale = self.compare(&T::__LAYOUT, &differing, &|visit| entity.__compare(&copy, visit));
         self.note_differing(differing, &|| entity.save());
-        Some(DecodedCopy { entity: copy, stale })
+        Some(DecodedCopy { entity: copy, stale, has_same_json })
     }
 
     /// A change from `None` to `Some(None)` keeps the JSON.
@@ -83,12 +96,11 @@ impl ReadBack<'_> {
         !(self.is_unchanged)(field) || self.report.null_somes(field) > 0
     }
 
-    /// Returns the fields whose copies encode differently.
     fn recode(
         &mut self,
         layout: &StateLayout,
         load_and_save: &mut dyn FnMut(&Fields) -> Result<Fields, StateError>,
-    ) -> Option<BTreeSet<String>> {
+    ) -> Option<Recoding> {
         let is_decoded = |name: &String| !layout.has_separate_fields || self.is_changed(name);
         let mut written = self.fields.clone();
         written.retain(|name, _| is_decoded(name));
@@ -104,10 +116,11 @@ impl ReadBack<'_> {
             !is_reordered(&written, &read, name) || findings.null_somes(name) < self.report.null_somes(name)
         };
         let added = read.keys().filter(|name| !self.fields.contains_key(*name));
-        let differing = written.keys().filter(differs).chain(added).cloned().collect();
+        let differing: BTreeSet<_> = written.keys().filter(differs).chain(added).cloned().collect();
         findings.refused.retain(|field| field.name.as_ref().is_none_or(is_decoded));
         self.report.refused = findings.refused;
-        self.report.refused.is_empty().then_some(differing)
+        let has_same_json = differing.is_empty() && written.iter().all(|(name, json)| read.get(name) == Some(json));
+        self.report.refused.is_empty().then_some(Recoding { differing, has_same_json })
     }
 
     /// Returns [`DecodedCopy::stale`].
