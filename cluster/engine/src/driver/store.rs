@@ -46,6 +46,34 @@ struct KeptRow {
     writes: u64,
 }
 
+struct ReadStart {
+    time: Instant,
+    /// See [`thread_sleeps`].
+    sleeps: Option<u64>,
+}
+
+impl ReadStart {
+    /// Returns zero if the thread has never slept. It has then only lost its processor, and readers would add to the load.
+    fn waited(&self) -> Duration {
+        let elapsed = self.time.elapsed();
+        let was_awake = elapsed >= SLOW_READ && self.sleeps.is_some() && self.sleeps == thread_sleeps();
+        if was_awake { Duration::ZERO } else { elapsed }
+    }
+}
+
+/// Returns how often this thread has given up its processor, for example to wait for the disk.
+#[cfg(target_os = "linux")]
+fn thread_sleeps() -> Option<u64> {
+    use nix::sys::resource::{UsageWho, getrusage};
+
+    u64::try_from(getrusage(UsageWho::RUSAGE_THREAD).ok()?.voluntary_context_switches()).ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn thread_sleeps() -> Option<u64> {
+    None
+}
+
 impl DriverStore {
     pub(super) fn new(store: Arc<dyn StateStore>) -> Self {
         let kept = (0..KEPT_ROWS_MAX).map(|_| Mutex::default()).collect();
@@ -56,6 +84,12 @@ impl DriverStore {
     #[inline]
     pub(super) fn is_cold(&self) -> bool {
         self.points.load(Ordering::Relaxed) > WARM_POINTS_MAX
+    }
+
+    fn begin_read(&self) -> ReadStart {
+        // The count costs a system call, so only the reads after a slow one take it.
+        let sleeps = if self.points.load(Ordering::Relaxed) > 0 { thread_sleeps() } else { None };
+        ReadStart { time: Instant::now(), sleeps }
     }
 
     pub(super) fn record_read(&self, elapsed: Duration, row_bytes: usize) {
@@ -72,9 +106,9 @@ impl DriverStore {
         if let Some(row) = slot.lock().as_ref().filter(|row| row.writes == writes && *row.key == *key) {
             return Ok(Some(row.value.clone()));
         }
-        let started = Instant::now();
+        let started = self.begin_read();
         let value = self.store.get(key)?;
-        self.record_read(started.elapsed(), value.as_ref().map_or(0, Bytes::len));
+        self.record_read(started.waited(), value.as_ref().map_or(0, Bytes::len));
         if let Some(value) = value.as_ref().filter(|it| (COMPRESSED_BYTES_MIN..=KEPT_ROW_BYTES_MAX).contains(&it.len()))
         {
             *slot.lock() = Some(KeptRow { key: key.into(), value: value.clone(), writes });
@@ -98,10 +132,10 @@ impl StateStore for DriverStore {
             return self.store.scan(from, to, visit);
         }
         // Only the first row counts, because a long scan is slow on any disk.
-        let mut started = Some(Instant::now());
+        let mut started = Some(self.begin_read());
         self.store.scan(from, to, &mut |key, value| {
             if let Some(started) = started.take() {
-                self.record_read(started.elapsed(), value.len());
+                self.record_read(started.waited(), value.len());
             }
             visit(key, value)
         })
@@ -140,6 +174,23 @@ mod tests {
             (1..=1_000).for_each(|n| store.record_read(if n % period == 0 { SLOW_READ } else { Duration::ZERO }, 0));
             assert_eq!(store.is_cold(), is_cold);
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn slow_read_counts_only_if_its_thread_has_slept() {
+        let store = DriverStore::new(Arc::new(MemState::new()));
+        store.record_read(SLOW_READ, 0);
+        let busy = || {
+            let started = store.begin_read();
+            while started.time.elapsed() < SLOW_READ {}
+            started.waited()
+        };
+        // A page fault may sleep too.
+        assert!((0..100).any(|_| busy().is_zero()));
+        let started = store.begin_read();
+        std::thread::sleep(10 * SLOW_READ);
+        assert!(started.waited() >= SLOW_READ);
     }
 
     #[test]

@@ -28,8 +28,7 @@ const RECENT_PERIOD: Duration = Duration::from_secs(5);
 
 /// The large objects that entries have named lately.
 ///
-/// Without it, every replica would decompress a busy object for each call. On busy processors those reads look slow, so
-/// they would also keep the store cold.
+/// Without it, every replica would decompress a busy object for each call.
 #[derive(Default)]
 struct RecentObjects {
     objects: BTreeSet<ObjectId>,
