@@ -124,6 +124,9 @@ impl Agent {
             if let Some(tokens) = reply.tokens {
                 cx.object::<Budget>(&tenant).settle(tokens).send();
             }
+            if let Some(reason) = &reply.cut_short {
+                return Err(Terminal::new(502, format!("the provider cut the reply short ({reason})")));
+            }
             let outcomes = self.call_tools(cx, &reply.calls).await;
             self.remember(reply, &outcomes);
             if outcomes.iter().any(|outcome| outcome.as_ref().is_err_and(Terminal::is_cancelled)) {

@@ -26,6 +26,8 @@ pub(crate) struct Reply {
     pub(crate) calls: Vec<ToolCall>,
     /// The tokens of the request and the reply, if the provider reports them.
     pub(crate) tokens: Option<u64>,
+    /// Why the provider ended the reply early. Its tokens still count, but its calls may be incomplete.
+    pub(crate) cut_short: Option<String>,
 }
 
 /// Receives each piece of a reply's text while the model writes.
@@ -45,8 +47,6 @@ pub(crate) enum ModelError {
     Refused { status: u16, body: String },
     #[error("the model failed during its reply")]
     Failed { body: String },
-    #[error("the provider cut the reply short ({0})")]
-    Incomplete(&'static str),
     #[error("the model's reply has too many {0}")]
     TooLarge(&'static str),
     #[error("the model's reply broke off: {0}")]

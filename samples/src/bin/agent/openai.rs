@@ -125,9 +125,16 @@ async fn status_error(response: Response<Incoming>) -> ModelError {
     ModelError::Refused { status, body: String::from_utf8_lossy(&body).into_owned() }
 }
 
+struct IndexedCall {
+    /// The index that the server gave the first part.
+    index: Option<u64>,
+    call: ToolCall,
+}
+
 /// Reads server-sent events. A frame can end anywhere, even inside a character.
 async fn read_events(mut body: Incoming, on_text: OnText<'_>) -> Result<Reply, ModelError> {
     let mut reply = Reply::default();
+    let mut calls: Vec<IndexedCall> = Vec::new();
     let mut line = Vec::new();
     let mut received = 0;
     while let Some(frame) = patiently(body.frame()).await? {
@@ -142,8 +149,8 @@ async fn read_events(mut body: Incoming, on_text: OnText<'_>) -> Result<Reply, M
                 continue;
             }
             match line.strip_prefix(b"data:").map(<[u8]>::trim_ascii) {
-                Some(b"[DONE]") => return Ok(reply),
-                Some(chunk) => add_chunk(&mut reply, chunk, on_text)?,
+                Some(b"[DONE]") => return Ok(Reply { calls: calls.into_iter().map(|it| it.call).collect(), ..reply }),
+                Some(chunk) => add_chunk(&mut reply, &mut calls, chunk, on_text)?,
                 None => {}
             }
             line.clear();
@@ -152,7 +159,12 @@ async fn read_events(mut body: Incoming, on_text: OnText<'_>) -> Result<Reply, M
     Err(ModelError::Broken("its end is missing".to_owned()))
 }
 
-fn add_chunk(reply: &mut Reply, chunk: &[u8], on_text: OnText<'_>) -> Result<(), ModelError> {
+fn add_chunk(
+    reply: &mut Reply,
+    calls: &mut Vec<IndexedCall>,
+    chunk: &[u8],
+    on_text: OnText<'_>,
+) -> Result<(), ModelError> {
     let chunk: Value = serde_json::from_slice(chunk).map_err(|error| ModelError::Broken(error.to_string()))?;
     if !chunk["error"].is_null() {
         return Err(ModelError::Failed { body: chunk["error"].to_string() });
@@ -165,22 +177,33 @@ fn add_chunk(reply: &mut Reply, chunk: &[u8], on_text: OnText<'_>) -> Result<(),
     }
     let finish_reason = &chunk["choices"][0]["finish_reason"];
     if let Some(reason) = ["length", "content_filter"].into_iter().find(|reason| finish_reason == reason) {
-        return Err(ModelError::Incomplete(reason));
+        reply.cut_short = Some(reason.to_owned());
     }
-    // A call arrives in parts that share an index. Some servers omit it, and begin each call with its id.
-    for part in delta["tool_calls"].as_array().into_iter().flatten() {
-        let begins_call = part["id"].as_str().is_some_and(|id| reply.calls.iter().all(|call| call.id != id));
-        let implied = reply.calls.len().saturating_sub(usize::from(!begins_call));
-        let index = part["index"].as_u64().map_or(Some(implied), |index| usize::try_from(index).ok());
-        let index = index.filter(|index| *index < tools::CALLS_MAX).ok_or(ModelError::TooLarge("calls"))?;
-        reply.calls.resize_with(reply.calls.len().max(index + 1), ToolCall::default);
-        let call = &mut reply.calls[index];
-        if call.id.is_empty() {
-            call.id.push_str(part["id"].as_str().unwrap_or_default());
+    delta["tool_calls"].as_array().into_iter().flatten().try_for_each(|part| add_call_part(calls, part))
+}
+
+/// A call arrives in parts that share an index. Some servers omit the index, or give all calls the same one.
+fn add_call_part(calls: &mut Vec<IndexedCall>, part: &Value) -> Result<(), ModelError> {
+    let index = part["index"].as_u64();
+    let id = part["id"].as_str().unwrap_or_default();
+    let name = part["function"]["name"].as_str().unwrap_or_default();
+    let continues = |earlier: &IndexedCall| {
+        let has_other_id = !id.is_empty() && id != earlier.call.id;
+        match index {
+            Some(_) => earlier.index == index && (!has_other_id || name.is_empty()),
+            None => !has_other_id,
         }
-        call.name.push_str(part["function"]["name"].as_str().unwrap_or_default());
-        call.arguments.push_str(part["function"]["arguments"].as_str().unwrap_or_default());
+    };
+    let place = calls.iter().rposition(continues).unwrap_or(calls.len());
+    if place >= tools::CALLS_MAX {
+        return Err(ModelError::TooLarge("calls"));
     }
+    if place == calls.len() {
+        calls.push(IndexedCall { index, call: ToolCall { id: id.to_owned(), ..ToolCall::default() } });
+    }
+    let call = &mut calls[place].call;
+    call.name.push_str(name);
+    call.arguments.push_str(part["function"]["arguments"].as_str().unwrap_or_default());
     Ok(())
 }
 

@@ -26,6 +26,7 @@ const CITY_BYTES: usize = 4_000;
 #[derive(Default)]
 struct FakeModel {
     is_busy: AtomicBool,
+    is_cut_short: AtomicBool,
 }
 
 impl Model for FakeModel {
@@ -42,7 +43,8 @@ impl Model for FakeModel {
                 on_text(word.to_owned())?;
                 tokio::time::sleep(SECOND).await;
             }
-            Ok(Reply { text: "Hello there".to_owned(), calls: next_calls(&history), tokens: Some(TOKENS) })
+            let cut_short = self.is_cut_short.load(Ordering::Relaxed).then(|| "length".to_owned());
+            Ok(Reply { text: "Hello there".to_owned(), calls: next_calls(&history), tokens: Some(TOKENS), cut_short })
         })
     }
 }
@@ -118,6 +120,14 @@ async fn crash_in_the_middle_of_a_reply_marks_its_text(world: World) {
     assert_eq!(used_tokens(&world).await, TOKENS);
 }
 
+#[abide::test(world = server(Arc::new(FakeModel { is_cut_short: true.into(), ..FakeModel::default() })).into_world())]
+async fn reply_cut_short_is_charged_and_runs_no_tool(world: World) {
+    ask(&world, "weather").await;
+    world.advance(MINUTE).await;
+    assert!(matches!(events(&world).await[..], [Event::Question(_), Event::Text(_), Event::Text(_), Event::Failed(_)]));
+    assert_eq!(used_tokens(&world).await, TOKENS);
+}
+
 #[abide::test(world = fake())]
 async fn tools_of_one_reply_run_in_parallel_and_report_their_errors(world: World) {
     ask(&world, "weather invented weather").await;
@@ -190,7 +200,7 @@ async fn budget_with_one_deposit_admits_one_of_two_parallel_chats(world: World) 
     assert_eq!(used_tokens(&world).await, TOKENS);
 }
 
-#[abide::test(world = server(Arc::new(FakeModel { is_busy: true.into() })).into_world())]
+#[abide::test(world = server(Arc::new(FakeModel { is_busy: true.into(), ..FakeModel::default() })).into_world())]
 async fn busy_model_is_called_again_after_its_retry_after(world: World) {
     ask(&world, "hi").await;
     world.advance(89 * SECOND).await;

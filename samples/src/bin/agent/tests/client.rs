@@ -51,7 +51,7 @@ async fn reply_in_single_bytes_is_assembled() {
         "\n\ndata: {\"choices\":[],\"usage\":{\"total_tokens\":12}}\n\ndata: [DONE]\n\n",
     );
     let call = ToolCall { id: "a".to_owned(), name: "weather".to_owned(), arguments: "{}".to_owned() };
-    let expected = Reply { text: "Grüße".to_owned(), calls: vec![call], tokens: Some(12) };
+    let expected = Reply { text: "Grüße".to_owned(), calls: vec![call], tokens: Some(12), cut_short: None };
     assert_eq!(reply_from(StatusCode::OK, body).await.unwrap(), expected);
 }
 
@@ -63,10 +63,23 @@ async fn failures_of_the_provider_are_classified() {
     assert!(matches!(&refused, Err(ModelError::Refused { status: 401, body }) if body == "bad key"), "{refused:?}");
     let broken = reply_from(StatusCode::OK, "data: {\"choices\":[]}\n\n").await;
     assert!(matches!(broken, Err(ModelError::Broken(_))), "{broken:?}");
-    let cut = reply_from(StatusCode::OK, "data: {\"choices\":[{\"finish_reason\":\"length\"}]}\ndata: [DONE]\n").await;
-    assert!(matches!(cut, Err(ModelError::Incomplete("length"))), "{cut:?}");
-    let many = reply_from(StatusCode::OK, "data: {\"choices\":[{\"delta\":{\"tool_calls\":[{\"index\":8}]}}]}\n").await;
+    let many = concat!(
+        r#"data: {"choices":[{"delta":{"tool_calls":[{"index":0},{"index":1},{"index":2},{"index":3},{"index":4},"#,
+        r#"{"index":5},{"index":6},{"index":7},{"index":8}]}}]}"#,
+        "\n",
+    );
+    let many = reply_from(StatusCode::OK, many).await;
     assert!(matches!(many, Err(ModelError::TooLarge("calls"))), "{many:?}");
+}
+
+#[tokio::test]
+async fn reply_cut_short_keeps_its_tokens() {
+    let body = concat!(
+        "data: {\"choices\":[{\"finish_reason\":\"length\"}]}\n",
+        "data: {\"choices\":[],\"usage\":{\"total_tokens\":12}}\ndata: [DONE]\n",
+    );
+    let expected = Reply { tokens: Some(12), cut_short: Some("length".to_owned()), ..Reply::default() };
+    assert_eq!(reply_from(StatusCode::OK, body).await.unwrap(), expected);
 }
 
 #[tokio::test]
@@ -78,14 +91,21 @@ async fn error_that_quotes_the_key_is_not_shown() {
 }
 
 #[tokio::test]
-async fn calls_without_an_index_stay_apart() {
-    let body = concat!(
+async fn calls_without_an_index_or_with_the_same_one_stay_apart() {
+    let without = concat!(
         r#"data: {"choices":[{"delta":{"tool_calls":[{"id":"a","function":{"name":"one"}},{"id":"b"},"#,
-        r#"{"function":{"name":"two"}}]}}]}"#,
+        r#"{"id":"","function":{"name":"two"}}]}}]}"#,
         "\ndata: [DONE]\n",
     );
-    let reply = reply_from(StatusCode::OK, body).await.unwrap();
-    assert_eq!(reply.calls.iter().map(|call| &call.name).collect::<Vec<_>>(), ["one", "two"]);
+    let same = concat!(
+        r#"data: {"choices":[{"delta":{"tool_calls":[{"index":0,"id":"a","function":{"name":"one"}},"#,
+        r#"{"index":0,"id":"b","function":{"name":"t"}},{"index":0,"function":{"name":"wo"}}]}}]}"#,
+        "\ndata: [DONE]\n",
+    );
+    for body in [without, same] {
+        let reply = reply_from(StatusCode::OK, body).await.unwrap();
+        assert_eq!(reply.calls.iter().map(|call| &call.name).collect::<Vec<_>>(), ["one", "two"]);
+    }
 }
 
 #[tokio::test]
