@@ -26,6 +26,8 @@ ROUNDS = 12
 # Rounds before each measurement. They fill the caches, and finish the merges that the start has caused.
 WARM_ROUNDS = 3
 KILLS = 3
+# Time for the old node to start, and for the young one to create its orders.
+START_SECONDS = 90
 # The retention of the results of `change`. Those of the batches stay longer.
 DAY_SECONDS = 86_400
 FAKETIME_LIBRARIES = "/usr/lib/*/faketime/libfaketimeMT.so.1"
@@ -117,15 +119,18 @@ def compare_ages(host: Host, scratch: Path, results: int) -> str:
         fill(old, folder, results)
     filling = Filling(**json.loads(folder.with_suffix(".json").read_text()))
     host.run(f"cp -R {shlex.quote(str(folder.resolve()))} {shlex.quote(old.nodes[0].data)} && sync")
-    with young.started():
-        young.create_orders()
     # Both nodes pay for the library that moves the clock.
-    offset = round(filling.begun + DAY_SECONDS - time.time())
+    first_expiry = time.time() + START_SECONDS
+    offset = filling.begun + DAY_SECONDS - first_expiry
     library = glob.glob(FAKETIME_LIBRARIES)[0]
-    young.prefix = old.prefix = ["env", f"LD_PRELOAD={library}", f"FAKETIME={offset:+}", "FAKETIME_DONT_FAKE_MONOTONIC=1"]
+    young.prefix = old.prefix = ["env", f"LD_PRELOAD={library}", f"FAKETIME={offset:+.2f}", "FAKETIME_DONT_FAKE_MONOTONIC=1"]
     with young.started(), old.started():
-        for shop in shops:
-            await_answer(shop.nodes[0], "new")
+        young.create_orders()
+        await_answer(old.nodes[0], "new")
+        if not is_retained(old.nodes[0], "first"):
+            raise ComparisonError(f"the nodes took over {START_SECONDS} s to start")
+        # The young node has the first burst, and the results must expire in those of the old one.
+        time.sleep(max(0, first_expiry - BURST_SECONDS - time.time()))
         alternate(shops, WARM_ROUNDS)
         rows = alternate(shops, ROUNDS)
         if is_retained(old.nodes[0], "first") or not is_retained(old.nodes[0], "new"):

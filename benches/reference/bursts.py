@@ -47,6 +47,10 @@ class Shop:
             yield
 
     def create_orders(self) -> None:
+        # A program whose port is taken ends at once. The load must not reach the port's owner.
+        time.sleep(2)
+        for daemon in self.daemons:
+            daemon.peak_mib()
         settle_abide(self.nodes)
         subprocess.run(Load(ORDERS, seconds=1, window=1).command(self.nodes), stdout=subprocess.DEVNULL, check=True)
 
