@@ -82,6 +82,7 @@ pub struct Machine {
     forgotten_version: u64,
     listed: bool,
     quotas: Quotas,
+    expiry_pause_ms: u64,
     floors: Floors,
     outbox_floors: OutboxFloors,
     progress: FlowProgress,
@@ -108,6 +109,7 @@ impl Machine {
             forgotten_version,
             listed,
             quotas: Quotas::IMPLIED,
+            expiry_pause_ms: 0,
             floors: Floors::default(),
             outbox_floors: OutboxFloors::new(),
             progress: FlowProgress::default(),
@@ -201,6 +203,13 @@ impl Machine {
     /// Sets the limits that an entry carries. Called once per entry, before its commands.
     pub fn set_quotas(&mut self, quotas: Quotas) {
         self.quotas = quotas;
+    }
+
+    /// Lets results and journals expire up to `pause_ms` late, so that many share one command. The default is 0.
+    ///
+    /// This changes only when a leader proposes the command, so replicas may differ.
+    pub fn set_expiry_pause(&mut self, pause_ms: u64) {
+        self.expiry_pause_ms = pause_ms;
     }
 
     /// Applies one committed command to the tables in `view`.

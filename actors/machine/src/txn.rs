@@ -4,7 +4,7 @@ mod flow;
 mod writes;
 
 use std::cell::RefCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use abide_model::command::OutboxMessage;
@@ -35,6 +35,8 @@ pub(crate) struct Txn<'v> {
     partitions: u32,
     version: u8,
     pub(crate) quotas: Quotas,
+    /// See [`Machine::set_expiry_pause`].
+    pub(crate) expiry_pause_ms: u64,
     now: Millis,
     leader_term: u64,
     last_incarnation: &'v mut u64,
@@ -55,6 +57,8 @@ pub(crate) struct Txn<'v> {
     read: RefCell<Option<(RowKey, Bytes)>>,
     /// The same for the row of an object or its absence, if the partition has indexes or the object has a feed.
     read_object: RefCell<Option<(RowKey, Option<Bytes>)>>,
+    /// The same for the rows of [`Txn::get_for_change`].
+    read_for_change: BTreeMap<RowKey, Bytes>,
     writes: PendingWrites,
     /// It receives `writes` at the end.
     transition: &'v mut Transition,
@@ -75,6 +79,7 @@ impl<'v> Txn<'v> {
             partitions: machine.partitions,
             version: machine.version,
             quotas: machine.quotas,
+            expiry_pause_ms: machine.expiry_pause_ms,
             now: machine.log_time,
             leader_term: machine.leader_term,
             last_incarnation: &mut machine.last_incarnation,
@@ -91,6 +96,7 @@ impl<'v> Txn<'v> {
             has_away_keys: &mut machine.has_away_keys,
             read: RefCell::new(None),
             read_object: RefCell::new(None),
+            read_for_change: BTreeMap::new(),
             writes: PendingWrites::in_buffer(std::mem::take(&mut transition.writes)),
             transition,
             local: VecDeque::new(),
@@ -222,6 +228,18 @@ impl<'v> Txn<'v> {
         }
     }
 
+    /// As [`Txn::get`], but keeps the row until the end of the command, so that [`Txn::changed`] need not read it again.
+    pub(crate) fn get_for_change<T: Table>(&mut self, key: &T::Key) -> Result<Option<T::Value>, ReadError> {
+        let key = T::encode_key(key);
+        if self.writes.get(&key).is_some() {
+            return self.get_at::<T>(&key);
+        }
+        let Some(value) = self.view.get_raw(&key)? else { return Ok(None) };
+        let row = T::decode_value(&value)?;
+        self.read_for_change.insert(key, value);
+        Ok(Some(row))
+    }
+
     /// Returns whether a row exists, without decoding it.
     pub(crate) fn contains(&self, key: &RowKey) -> Result<bool, ReadError> {
         match self.writes.get(key) {
@@ -239,6 +257,9 @@ impl<'v> Txn<'v> {
     fn before(&self, key: &RowKey) -> Result<Option<Bytes>, ReadError> {
         if let Some((_, stored)) = self.read_object.borrow().as_ref().filter(|(read, _)| read == key) {
             return Ok(stored.clone());
+        }
+        if let Some(value) = self.read_for_change.get(key) {
+            return Ok(Some(value.clone()));
         }
         match &*self.read.borrow() {
             Some((read, value)) if read == key => Ok(Some(value.clone())),

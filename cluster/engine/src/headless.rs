@@ -128,6 +128,7 @@ pub(crate) fn settings(partitions: u32, overlay_bytes: usize) -> DriverSettings 
         evidence: None,
         bounds: Bounds::REAL,
         finished_bytes: 8 << 20,
+        expiry_pause_ms: 0,
     }
 }
 

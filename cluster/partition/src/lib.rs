@@ -39,5 +39,5 @@ pub use io::{ErasedShare, FollowerProgress, Input, Output, Stats};
 pub use partition::{Exported, Partition, object_hash};
 pub use recent::RecentRequest;
 pub use replayer::{AppliedCommand, Replayer};
-pub use settings::{Bounds, ELECTION_TICKS, PartitionSettings, TAIL_BYTES};
+pub use settings::{Bounds, ELECTION_TICKS, EXPIRY_PAUSE_MS, PartitionSettings, TAIL_BYTES};
 pub use wire::{Kind, Members, Message, SnapshotPoint, WireEntry};

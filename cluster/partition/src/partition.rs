@@ -109,6 +109,7 @@ impl Partition {
         let finished = FinishedFlows::new(settings.finished_bytes);
         let retention = LogRetention::new(applied.index);
         let mut machine = Machine::new(partition, settings.partitions, &applied);
+        machine.set_expiry_pause(settings.expiry_pause_ms);
         machine.load_erasures(&overlay).map_err(|source| PartitionError::State { partition, source })?;
         let mut opened = Self {
             machine,

@@ -15,6 +15,8 @@ pub(crate) const UNCOMMITTED_BYTES_SOFT_MAX: usize = 64 << 20;
 
 /// Default number of log bytes kept for a lagging follower.
 pub const TAIL_BYTES: u64 = 256 << 20;
+/// The [`PartitionSettings::expiry_pause_ms`] of a real node.
+pub const EXPIRY_PAUSE_MS: u64 = 250;
 /// Default range of the election timeout, in ticks.
 pub const ELECTION_TICKS: (usize, usize) = (8, 14);
 
@@ -41,6 +43,8 @@ pub struct PartitionSettings {
     pub bounds: Bounds,
     /// Capacity of the cache of finished flows; 0 disables it.
     pub finished_bytes: usize,
+    /// The time by which results and journals may expire late, so that many share one log entry.
+    pub expiry_pause_ms: u64,
     /// The fingerprint of this node's handlers, or 0 if it has none.
     pub build: u64,
 }
@@ -74,6 +78,7 @@ impl PartitionSettings {
             entry_cache_bytes: 256 << 10,
             bounds: Bounds::REAL,
             finished_bytes: 1 << 20,
+            expiry_pause_ms: 0,
             build: 0,
         }
     }

@@ -25,13 +25,16 @@ use abide_model::view::{ReadError, View as _};
 use super::{collection, erasure, feed, limit, promise, state, waiters};
 use crate::txn::Txn;
 
+/// Entries that end a pause early. The command reads each result from the store, and calls wait meanwhile.
+const PAUSED_ENTRIES_MAX: usize = 64;
+
 /// Adds `key` to the expiry index and notifies the leader.
 pub(crate) fn set(txn: &mut Txn<'_>, key: ExpiryKey) {
     txn.insert::<Expiries>(&key, &Empty {});
     txn.emit(Effect::TimerSet { due: key.due });
 }
 
-/// Removes a bounded amount of expired data. Returns the next due time, or now if expired data remains.
+/// Removes a bounded amount of expired data. Returns the time for the next command, or now if expired data remains.
 pub(crate) fn forget_due(txn: &mut Txn<'_>) -> Result<Option<Millis>, ReadError> {
     let (from, to) = txn.floors.due::<Expiries>(txn.now());
     let due = txn.view_before().page::<Expiries>(&from, &to, EXPIRIES_PER_COMMAND_MAX)?;
@@ -41,11 +44,12 @@ pub(crate) fn forget_due(txn: &mut Txn<'_>) -> Result<Option<Millis>, ReadError>
             Some(txn.now())
         }
         _ => {
-            let next = next(txn)?;
-            txn.floors.raise::<Expiries>(next.unwrap_or(Millis(u64::MAX)));
+            let pause_ms = if due.iter().any(|(key, _)| can_wait(key)) { txn.expiry_pause_ms } else { 0 };
+            let upcoming = upcoming(txn, txn.now().plus(pause_ms))?;
+            txn.floors.raise::<Expiries>(upcoming.map_or(Millis(u64::MAX), |upcoming| upcoming.first_due));
             // The scan missed the entries that this command wrote.
             txn.note_written::<Expiries>();
-            next
+            upcoming.map(|upcoming| upcoming.next_command)
         }
     };
     let mut rows = 0;
@@ -60,23 +64,46 @@ pub(crate) fn forget_due(txn: &mut Txn<'_>) -> Result<Option<Millis>, ReadError>
     Ok(next)
 }
 
-/// Returns the first due time after now.
-pub(crate) fn next(txn: &Txn<'_>) -> Result<Option<Millis>, ReadError> {
+/// Results expire as often as calls arrive, and a command for each would double the syncs of a lightly loaded node.
+fn can_wait(key: &ExpiryKey) -> bool {
+    matches!(key.what, Expiry::Completion(_) | Expiry::Journal(_))
+}
+
+/// The entries that are due after now.
+#[derive(Clone, Copy)]
+struct Upcoming {
+    first_due: Millis,
+    next_command: Millis,
+}
+
+/// Results and journals that become due before `pause_end` wait for it. Other entries keep their time.
+fn upcoming(txn: &Txn<'_>, pause_end: Millis) -> Result<Option<Upcoming>, ReadError> {
     let floor = txn.floors.get::<Expiries>();
     let mut from = KeyWriter::new(Expiries::TAG);
     from.u64(txn.now().plus(1).max(floor).0);
     let (_, to) = Expiries::whole();
-    Ok(txn.view_before().first::<Expiries>(&from.finish(), &to)?.map(|(key, _)| key.due))
+    let mut found: Option<Upcoming> = None;
+    let mut entries = 0;
+    txn.visit_before::<Expiries>(&from.finish(), &to, |key, _| {
+        let upcoming = found.get_or_insert(Upcoming { first_due: key.due, next_command: key.due.max(pause_end) });
+        entries += 1;
+        let waits = key.due < pause_end && can_wait(&key) && entries < PAUSED_ENTRIES_MAX;
+        if !waits {
+            upcoming.next_command = upcoming.next_command.min(key.due);
+        }
+        waits
+    })?;
+    Ok(found)
 }
 
 /// Removes the subject of `key` unless the entry is stale. Returns the number of rows removed.
 fn forget(txn: &mut Txn<'_>, key: &ExpiryKey) -> Result<usize, ReadError> {
     match &key.what {
-        Expiry::Completion(id) => match txn.get::<Completions>(id)? {
+        Expiry::Completion(id) => match txn.get_for_change::<Completions>(id)? {
             Some(row) if row.expires_at == key.due.0 => forget_completion(txn, *id, &row),
             _ => Ok(0),
         },
-        Expiry::Journal(id) => match txn.get::<Completions>(id)? {
+        Expiry::Journal(id) => match txn.get_for_change::<Completions>(id)? {
             Some(row) if row.journal_expires_at == key.due.0 => {
                 let rows = drop_retained_rows(txn, *id, &row);
                 txn.put::<Completions>(id, &row.without_journal());

@@ -51,4 +51,7 @@ pub struct DriverSettings {
     pub bounds: Bounds,
     /// Bytes of finished flows' journals kept for inspection, across all partitions.
     pub finished_bytes: usize,
+    /// The time by which results and journals may expire late. Tests on a virtual clock need 0, because they advance it
+    /// by exactly a retention.
+    pub expiry_pause_ms: u64,
 }

@@ -117,6 +117,7 @@ impl Partition {
             PartitionError::Consensus { partition, reason: format!("the snapshot's rows do not match {start:?}") }
         })?;
         self.machine = Machine::new(partition, self.settings.partitions, &applied);
+        self.machine.set_expiry_pause(self.settings.expiry_pause_ms);
         self.machine.load_erasures(&self.overlay).map_err(|source| PartitionError::State { partition, source })?;
         self.now = self.now.max(Millis(applied.log_time));
         self.take_features(applied.entry_version);

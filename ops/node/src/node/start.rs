@@ -327,6 +327,7 @@ fn open(
         evidence: Some(data.path().join(EVIDENCE)),
         bounds: Bounds::REAL,
         finished_bytes: config.retention.recent.bytes(),
+        expiry_pause_ms: abide_partition::EXPIRY_PAUSE_MS,
     };
     let archive = SnapshotLocation::of(&config.snapshot, &identity.cluster_id, partitions)
         .filter(|_| !is_copy)

@@ -1,13 +1,19 @@
+use std::cell::Cell;
+use std::ops::ControlFlow;
+
 use abide_model::codec::{LEVEL_13, LEVEL_14};
-use abide_model::command::{Body, Invoke};
-use abide_model::id::InvocationId;
+use abide_model::command::{Body, Command, Invoke, Receipt};
+use abide_model::id::{InvocationId, Millis};
 use abide_model::journal;
 use abide_model::limits::{EXPIRED_ROWS_PER_COMMAND_SOFT_MAX, EXPIRIES_PER_COMMAND_MAX, JOURNAL_ENTRIES_MAX};
 use abide_model::protocol::{Header, RawMessage};
 use abide_model::table::{
-    CompletionRow, Completions, Empty, Expiries, Expiry, ExpiryKey, JournalRow, Journals, Table, Timers,
+    CompletionRow, Completions, Empty, Expiries, Expiry, ExpiryKey, JournalRow, Journals, Receipts, Table, Timers,
 };
+use abide_model::view::{RawView, ReadError};
+use bytes::Bytes;
 
+use super::PAUSED_ENTRIES_MAX;
 use crate::testing::*;
 
 /// A flow that ended at 1,000 with three entries, its result kept for `result` ms and its journal for `journal` ms.
@@ -103,10 +109,10 @@ fn direct_turn_from_level_14_keeps_its_input_until_the_expiry() {
 fn huge(world: &mut World, id: InvocationId) {
     let row = CompletionRow { expires_at: 2000, journal_len: JOURNAL_ENTRIES_MAX, ..CompletionRow::default() };
     world.rows.0.insert(Completions::encode_key(&id), Completions::encode_value(&row));
-    let key = ExpiryKey { due: abide_model::id::Millis(2000), what: Expiry::Completion(id) };
+    let key = ExpiryKey { due: Millis(2000), what: Expiry::Completion(id) };
     world.rows.0.insert(Expiries::encode_key(&key), Expiries::encode_value(&Empty {}));
     let input = RawMessage::new(abide_model::protocol::Code::INPUT, &abide_model::protocol::Input::default());
-    let entry = Journals::encode_value(&JournalRow::new(input, abide_model::id::Millis(1)));
+    let entry = Journals::encode_value(&JournalRow::new(input, Millis(1)));
     for index in 0..JOURNAL_ENTRIES_MAX {
         world.rows.0.insert(Journals::encode_key(&(id, index)), entry.clone());
     }
@@ -165,4 +171,71 @@ fn next_expiry_is_reported() {
     world.apply(invoked(Invoke { execute_at: 7000, ..invoke(2, plain_turn()) }));
     assert_eq!(world.at(1500).apply(fire()), [timer_set(6000)]);
     assert_eq!(world.at(6000).apply(fire()), [timer_set(7000)]);
+}
+
+/// A partition with a pause of 250 ms, whose results expire at `times`, from 6,000 on.
+fn expiring_at(times: impl IntoIterator<Item = u64>) -> World {
+    let mut world = World::new();
+    world.machine.set_expiry_pause(250);
+    for (n, time) in (0..).zip(times) {
+        let turn = record(id(n), Some(keyed(n, turn_on("k"))), version(0, 0), vec![]);
+        world.at(time - 5000).apply(Body::Turn(turn));
+    }
+    world
+}
+
+#[test]
+fn results_that_follow_closely_share_one_command() {
+    let mut world = expiring_at([6000, 6001, 6100, 6600, 6700]);
+    assert_eq!(world.at(5999).apply(fire()), [timer_set(6000)]);
+    assert_eq!(world.at(6000).apply(fire()), [timer_set(6250)]);
+    assert_eq!(world.at(6250).apply(fire()), [timer_set(6600)]);
+    assert_eq!(world.rows.all::<Completions>().len(), 2);
+    assert_eq!(world.at(6600).apply(fire()), [timer_set(6850)]);
+    assert_eq!(world.at(6850).apply(fire()), []);
+    assert!(world.rows.0.is_empty());
+}
+
+#[test]
+fn other_entry_during_a_pause_keeps_its_time() {
+    let mut world = expiring_at([6000, 6001]);
+    world.rows.put::<Receipts>(&id(9), &Receipt::new(id(9), id(1)));
+    world.rows.put::<Expiries>(&ExpiryKey { due: Millis(6020), what: Expiry::Receipt(id(9)) }, &Empty {});
+    assert_eq!(world.at(6000).apply(fire()), [timer_set(6020)]);
+}
+
+#[test]
+fn many_results_end_a_pause_early() {
+    let mut world = expiring_at(6000..6100);
+    assert_eq!(world.at(6000).apply(fire()), [timer_set(6000 + PAUSED_ENTRIES_MAX as u64)]);
+}
+
+struct CountedView<'v> {
+    rows: &'v MemoryView,
+    result_reads: Cell<usize>,
+}
+
+impl RawView for CountedView<'_> {
+    fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        self.result_reads.update(|reads| reads + usize::from(key[0] == Completions::TAG));
+        self.rows.get_raw(key)
+    }
+
+    fn scan_raw(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
+        self.rows.scan_raw(from, to, visit)
+    }
+}
+
+#[test]
+fn expired_result_is_read_once() {
+    let mut world = expiring_at([6000, 6001, 6002]);
+    world.at(7000);
+    let view = CountedView { rows: &world.rows, result_reads: Cell::new(0) };
+    world.machine.apply(&view, Command::new(fire())).unwrap();
+    assert_eq!(view.result_reads.get(), 3);
 }

@@ -90,6 +90,7 @@ impl Replicas {
             bounds: self.settings.bounds,
             build: self.settings.build,
             finished_bytes: self.settings.finished_bytes / self.settings.partitions.max(1) as usize,
+            expiry_pause_ms: self.settings.expiry_pause_ms,
             ..PartitionSettings::single(id, self.settings.partitions)
         };
         let mut partition = Partition::open(settings, recovered, overlay)?;
