@@ -1,6 +1,7 @@
-"""Compares a young node with one that retains many results, while they expire at the rate of new ones.
+"""Compares a new node with one that retains many results, while they expire at the rate of new ones.
 
-The first run fills a folder, and later runs copy it. With BASELINE, compares young clusters of two builds instead.
+The first run fills the folder `aged-RESULTS`, and later runs copy it. If the variable BASELINE names the `bench-shop` of
+another build, compares new clusters of both builds instead.
 """
 
 import argparse
@@ -44,12 +45,14 @@ class Filling:
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="orders.sh bursts", description=__doc__)
-    parser.add_argument("--results", type=positive, default=20_000_000, help="retained results (default: 20000000)")
+    parser.add_argument("--results", type=positive, default=20_000_000, help="without BASELINE: retained results (default: 20000000)")
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=1, help="with BASELINE: the size of both clusters")
     parser.add_argument("--scratch", type=Path, default=TARGET, help="parent of the data (default: target)")
     arguments = parser.parse_args()
-    if arguments.nodes > 1 and (FIRST_PORT or not os.environ.get("BASELINE")):
-        parser.error("--nodes 3 needs BASELINE, and more ports than FIRST_PORT gives")
+    if arguments.nodes > 1 and not os.environ.get("BASELINE"):
+        parser.error("--nodes 3 needs BASELINE")
+    if arguments.nodes > 1 and FIRST_PORT:
+        parser.error("--nodes 3 needs more than ten ports: unset FIRST_PORT")
     if not os.environ.get("BASELINE") and not glob.glob(FAKETIME_LIBRARIES):
         parser.error(f"{FAKETIME_LIBRARIES} is missing: install the package faketime")
     return arguments
@@ -82,6 +85,7 @@ def is_retained(node: ClusterNode, key: str) -> bool:
 
 def fill(shop: Shop, folder: Path, results: int) -> None:
     """The oldest results come in the rhythm of the measurement, so they will also expire in it."""
+    print(f"Filling {folder} with {results:,} results", file=sys.stderr)
     node = shop.nodes[0]
     with shop.started():
         shop.create_orders()

@@ -4,6 +4,7 @@ import json
 import os
 import shlex
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -83,6 +84,7 @@ class Shop:
 
 def alternate(shops: list[Shop], rounds: int) -> dict[str, list[float]]:
     """Returns the rows of a table with a column for each shop. Costs include the work between a shop's bursts."""
+    print(f"{rounds} rounds of bursts", file=sys.stderr)
     before = [shop.usage() for shop in shops]
     calls = [0 for _ in shops]
     for _ in range(rounds):

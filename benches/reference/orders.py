@@ -1,7 +1,8 @@
 """Changes orders of 4 KB with 64 callers and idempotency keys, and writes tables and plots.
 
 `reference.sh orders` compares Abide with Restate. `orders.sh` runs native handlers, and compares them with the
-program in the variable BASELINE if that is set. Each load gets a new cluster.
+program in the variable BASELINE if that is set. Each load gets a new cluster. `orders.sh bursts` measures the cost of
+retained results, and has its own --help. benches/README.md lists the variables that name existing builds.
 
 loads:
   closed  each caller calls again after its response
