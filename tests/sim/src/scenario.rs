@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use abide::testing::cluster::{ClusterPlan, Pace, PartitionBuilds, Rule, TAIL_BYTES, WireCanary};
+use abide_partition::EXPIRY_PAUSE_MS;
 
 use crate::app::basket::Build;
 use crate::canary::Canary;
@@ -38,6 +39,7 @@ pub(crate) struct Scenario {
     overlay_bytes: usize,
     tail_bytes: u64,
     checkpoint_ms: u64,
+    expiry_pause_ms: u64,
     /// The time after which waiting flows and idle objects leave memory.
     idle_ms: u64,
     leader_timeout_ms: u64,
@@ -235,6 +237,7 @@ impl Scenario {
             overlay_bytes: rng.pick(&[16 << 10, 64 << 10, 1 << 20]),
             tail_bytes: rng.pick(&[4 << 10, SHORT_TAIL_BYTES, TAIL_BYTES]),
             checkpoint_ms: rng.pick(&[200, 1_000, 5_000]),
+            expiry_pause_ms: Rng::stream(seed, "expiries").pick(&[0, EXPIRY_PAUSE_MS]),
             idle_ms: rng.pick(&[20, 300, 30_000]),
             leader_timeout_ms: if rng.chance(5_000) { 30_000 } else { rng.range(100, 3_000) },
             client_count: rng.range(1, 4),
@@ -519,6 +522,7 @@ impl Scenario {
         plan.drivers = self.driver_count;
         plan.overlay_bytes = self.overlay_bytes;
         plan.tail_bytes = self.tail_bytes;
+        plan.expiry_pause_ms = self.expiry_pause_ms;
         plan.checkpoint_interval = Duration::from_millis(self.checkpoint_ms);
         plan.suspend_after = Duration::from_millis(self.idle_ms);
         plan.idle = Duration::from_millis(self.idle_ms);

@@ -25,7 +25,7 @@ use abide_model::view::{ReadError, View as _};
 use super::{collection, erasure, feed, limit, promise, state, waiters};
 use crate::txn::Txn;
 
-/// Entries that end a pause early. The command reads each result from the store, and calls wait meanwhile.
+/// The number of waiting entries at which a pause ends. Calls wait while the command reads their results.
 const PAUSED_ENTRIES_MAX: usize = 64;
 
 /// Adds `key` to the expiry index and notifies the leader.
@@ -64,7 +64,9 @@ pub(crate) fn forget_due(txn: &mut Txn<'_>) -> Result<Option<Millis>, ReadError>
     Ok(next)
 }
 
-/// Results expire as often as calls arrive, and a command for each would double the syncs of a lightly loaded node.
+/// Returns whether `key` may wait for the end of a pause.
+///
+/// Results expire as often as calls arrive, and a command for each would take its own sync on a lightly loaded node.
 fn can_wait(key: &ExpiryKey) -> bool {
     matches!(key.what, Expiry::Completion(_) | Expiry::Journal(_))
 }

@@ -116,6 +116,9 @@ pub struct ClusterPlan {
     /// Time after which an idle object leaves memory.
     #[doc(hidden)]
     pub idle: Duration,
+    /// The time by which results and journals may expire late.
+    #[doc(hidden)]
+    pub expiry_pause_ms: u64,
     /// Drivers per node.
     #[doc(hidden)]
     pub drivers: usize,
@@ -162,6 +165,7 @@ impl ClusterPlan {
             has_stale_feeds: false,
             retention: Retention::from(&crate::config::Retention::default()),
             idle: abide_host::HostSettings::default().idle,
+            expiry_pause_ms: 0,
             drivers: 1,
             hooks: Arc::new(NoHooks),
             backups: None,

@@ -177,6 +177,7 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         overlay_bytes: world.plan.overlay_bytes,
         checkpoint_interval: world.plan.checkpoint_interval,
         tail_bytes: world.plan.tail_bytes,
+        expiry_pause_ms: world.plan.expiry_pause_ms,
         election_ticks: election_ticks(place),
         bounds: world.bounds(),
         ..in_place_settings(*partitions, *retention, boot)
