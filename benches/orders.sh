@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures native orders over time, and compares them with the program in BASELINE. See --help.
-# `orders.sh bursts` compares a young node with an old one, or two builds, in alternating bursts.
+# `orders.sh bursts` compares a new node with one that retains many results, or two builds, in alternating bursts.
 # Needs curl and python3, and wrk for the bursts. The variable SHOP replaces the build of `bench-shop`, and may end with settings.
 set -euo pipefail
 here=$(dirname "$0")

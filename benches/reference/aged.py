@@ -141,7 +141,7 @@ def compare_ages(host: Host, scratch: Path, results: int) -> str:
             raise ComparisonError("the old node has not removed exactly its expired results")
     restarts = [[restart_ms(shop) for shop in shops] for _ in range(KILLS)]
     rows["from a kill to the first answer, ms"] = [statistics.median(times) for times in zip(*restarts, strict=True)]
-    return ratio_table(["young", f"{filling.results:,} results"], rows)
+    return ratio_table(["new node", f"{filling.results:,} results"], rows)
 
 
 def compare_builds(host: Host, size: int) -> str:
