@@ -140,6 +140,14 @@ impl SnapshotLocation {
         Some(Self { location, credentials, key_file: config.key_file(), cluster_id: cluster_id.to_owned(), partitions })
     }
 
+    /// Notes in the node's status that it saves snapshots. Call this before the drivers start, because the other nodes
+    /// take a status without it for a missing setting.
+    pub fn announce(&self, cluster: &Cluster) {
+        let mut status = cluster.backup();
+        status.encrypts = self.key_file.is_some();
+        status.saves_since = Some(clock::wall().0);
+    }
+
     /// Opens the store without changing it. Fails if the key, or its absence, does not fit the location.
     pub async fn store(&self) -> Result<Arc<dyn ObjectStore>, SnapshotError> {
         let store = open(&self.location, self.credentials.clone(), RETRY).await?;
@@ -164,8 +172,6 @@ impl Archive {
     ) -> (Self, SaveRequests) {
         let (requests, receiver) = mpsc::channel(SAVE_REQUESTS_MAX);
         let metrics = ArchiveMetrics::new(target.partitions);
-        cluster.backup().encrypts = target.key_file.is_some();
-        cluster.backup().saves_since = Some(clock::wall().0);
         let inner = ArchiveInner {
             target,
             cluster,

@@ -38,6 +38,7 @@ impl Archive {
             cluster_id: cluster_id.to_owned(),
             partitions,
         };
+        target.announce(&cluster);
         let (archive, requests) = Self::new(target, cluster, driver, unsaved, ArchiveOptions::default());
         archive.0.repository.get_or_init(|| std::future::ready(repository)).await;
         archive.keep(requests, Stop::default()).await;

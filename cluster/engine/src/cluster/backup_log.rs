@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::Cluster;
 use super::unsaved_erasures::UnsavedErasures;
-use super::wire::LogMark;
+use super::wire::{BackupStatus, LogMark};
 
 /// Cuts per window, at least. They bound the replay of a restore.
 const CUTS_PER_WINDOW: u32 = 24;
@@ -66,12 +66,18 @@ impl Cluster {
         }
     }
 
-    /// Copies the window to the node's status.
-    pub(crate) fn report_window(&self) {
+    /// Updates the window in the status of the backups, and returns that status.
+    ///
+    /// Returns `None` until the meta tables list this node. A joining node would otherwise report that it has no window.
+    pub(crate) fn review_backup(&self) -> Option<BackupStatus> {
+        if !self.wanted().nodes.contains_key(&self.node()) {
+            return None;
+        }
         let window_ms = Millis::of(self.backup_window());
         let mut status = self.backup();
         status.window_ms = window_ms;
         status.window_since = (window_ms > 0).then(|| status.window_since.unwrap_or(crate::clock::wall().0));
+        Some(status.clone())
     }
 
     pub(crate) fn uploads_log(&self) -> bool {
@@ -114,5 +120,28 @@ impl Cluster {
                 status.log_marks.entry(*partition).or_default().merge(*mark);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_model::id::NodeId;
+    use abide_model::table::NodeRow;
+    use abide_placement::Wanted;
+
+    use super::*;
+
+    #[test]
+    fn backup_status_of_joining_node_waits_for_its_row() {
+        let cluster = Cluster::new(NodeId(2));
+        let window = Duration::from_secs(3_600);
+        cluster.enable_log_backup(LogBackupSettings { window, has_key: true, folder: None }).unwrap();
+        assert_eq!(cluster.review_backup(), None);
+
+        let mut wanted = Wanted { nodes: [(NodeId(2), NodeRow::default())].into(), ..Wanted::default() };
+        wanted.cluster.features = level::CONTINUOUS_BACKUP.into();
+        wanted.cluster.created_at = 1;
+        cluster.set_wanted(wanted);
+        assert_eq!(cluster.review_backup().unwrap().window_ms, Millis::of(window));
     }
 }

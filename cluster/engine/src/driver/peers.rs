@@ -161,7 +161,6 @@ impl Peers {
             return Ok(());
         };
         clock::follow(&self.cluster.clocks(), all.leads_any);
-        self.cluster.report_window();
         let locality = host.locality();
         let containment = host.containment();
         let status = NodeStatus {
@@ -185,7 +184,7 @@ impl Peers {
             features: abide_model::codec::features(),
             watched: self.cluster.watched().partitions(),
             names: self.cluster.own_names().hashes(),
-            backup: Some(self.cluster.backup().clone()),
+            backup: self.cluster.review_backup(),
             driver_loads: locality.take_peaks(),
             holds: containment.holds().own().into_iter().take(REPORTED_MAX).collect(),
             slow_calls: containment.slow_calls().into_iter().take(REPORTED_MAX).collect(),

@@ -332,7 +332,8 @@ fn open(
     let archive = SnapshotLocation::of(&config.snapshot, &identity.cluster_id, partitions)
         .filter(|_| !is_copy)
         .map(|location| (location, Unsaved::default()));
-    if archive.is_some() {
+    if let Some((location, _)) = &archive {
+        location.announce(&cluster);
         let has_key = !config.snapshot.key.as_os_str().is_empty();
         let folder = Some(data.path().to_owned());
         cluster.enable_log_backup(cluster::LogBackupSettings { window: config.snapshot.window, has_key, folder })?;
