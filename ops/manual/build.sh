@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the manual in target/manual/html, with llms.txt, and checks its includes, links and anchors.
+# Builds the manual in target/manual/html, with llms.txt, and checks its links and anchors.
 # Needs mdBook 0.5, lychee and Python 3; ops/ci/install.sh installs the first two.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -12,6 +12,6 @@ if [ -n "$log" ]; then
     echo "$log" >&2
     exit 1
 fi
-python3 ops/manual/llms.py ops/manual/src/SUMMARY.md "$book/markdown" "$book/html"
+python3 ops/manual/llms.py ops/manual/src/SUMMARY.md ops/manual/src "$book/html"
 lychee --offline --include-fragments --no-progress --root-dir "$book/html" "$book/html/**/*.html" "$book/html/llms.txt"
 echo "The manual is at $book/html/index.html"

@@ -5,8 +5,6 @@ import sys
 from pathlib import Path
 
 ENTRY = re.compile(r"\s*- \[(?P<title>.+)\]\((?P<path>.+)\)")
-# mdBook expands an include with an unknown anchor to nothing.
-EMPTY_BLOCK = re.compile(r"^ *```\w+\s*```", re.MULTILINE)
 
 
 def topics(page: str) -> str:
@@ -26,8 +24,6 @@ def main(summary: Path, markdown: Path, html: Path) -> None:
         elif entry := ENTRY.match(line):
             path = entry["path"]
             page = (markdown / path).read_text(encoding="utf-8")
-            if EMPTY_BLOCK.search(page):
-                sys.exit(f"{path} has an empty code block; check the anchors of its includes")
             (html / path).write_text(page, encoding="utf-8")
             index.append(f"- [{entry['title']}]({path}): {topics(page)}".removesuffix(": "))
             pages.append(f"<!-- {path} -->\n{page}")

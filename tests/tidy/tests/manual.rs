@@ -5,9 +5,11 @@ mod flags;
 mod names;
 mod pages;
 mod routes;
+mod sources;
 
 use std::path::Path;
 
+use self::sources::Source;
 use crate::repository::{read, texts};
 
 const BOOK: &str = "ops/manual/src";
@@ -22,6 +24,7 @@ struct Page {
 struct Block<'a> {
     language: &'a str,
     code: &'a str,
+    source: Option<Source<'a>>,
 }
 
 impl Page {
@@ -42,9 +45,10 @@ impl Page {
     }
 
     fn blocks(&self) -> impl Iterator<Item = Block<'_>> {
-        self.text.split("```").skip(1).step_by(2).map(|block| {
+        let fenced = self.text.split("```").skip(1).step_by(2);
+        self.prose().zip(fenced).map(|(prose, block)| {
             let (language, code) = block.split_once('\n').unwrap_or(("", block));
-            Block { language, code }
+            Block { language, code, source: Source::at_end_of(prose) }
         })
     }
 

@@ -88,9 +88,7 @@ fn node_flags_in_the_manual_parse() {
 fn settings_files_in_the_manual_parse() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("abide.toml");
-    let mut examples = blocks("toml");
-    // abide-config generates the included file from the defaults.
-    examples.retain(|code| !code.starts_with("{{#include "));
+    let examples = blocks("toml");
     assert!(!examples.is_empty());
     for code in examples {
         fs::write(&file, &code).unwrap();

@@ -9,6 +9,8 @@ use serde_json::{Deserializer, Value};
 use super::{Block, Page, assert_no_faults, join};
 use crate::repository::{metadata, read, root};
 
+const TYPESCRIPT: &str = "sdk/typescript/test/consumer/";
+
 /// The text of each source file of the packages `samples`, `abide` and `e2e`, by its path.
 struct CompiledFiles(BTreeMap<String, String>);
 
@@ -47,16 +49,6 @@ impl CompiledFiles {
         self.0.insert(file.to_owned(), text);
     }
 
-    /// Returns whether `line` includes a compiled file, or the lines between two of its anchors.
-    fn has_include(&self, page: &Page, line: &str) -> bool {
-        let Some(target) = line.strip_prefix("{{#include ").and_then(|rest| rest.strip_suffix("}}")) else {
-            return false;
-        };
-        let (path, anchor) = target.split_once(':').unwrap_or((target, ""));
-        let Some(text) = self.0.get(&page.resolve(path)) else { return false };
-        anchor.is_empty() || ["ANCHOR", "ANCHOR_END"].iter().all(|mark| text.contains(&format!("{mark}: {anchor}\n")))
-    }
-
     fn has_code(&self, code: &str) -> bool {
         let code = words(code);
         self.0.values().any(|text| words(text).contains(&code))
@@ -67,8 +59,11 @@ impl CompiledFiles {
         let mut missing = Vec::new();
         for block in page.blocks() {
             let may_be_rust = ["", "rs"].contains(&block.language) || block.language.starts_with("rust");
-            let mut lines = block.code.lines().map(str::trim).filter(|line| !line.is_empty());
-            if may_be_rust && !lines.all(|line| self.has_include(page, line)) && !self.has_code(block.code) {
+            let is_compiled = match block.source {
+                Some(source) => self.0.contains_key(source.file),
+                None => self.has_code(block.code),
+            };
+            if may_be_rust && !is_compiled {
                 missing.push(block.code.lines().next().unwrap().to_owned());
             }
         }
@@ -83,17 +78,19 @@ fn words(text: &str) -> String {
 #[test]
 fn every_rust_block_is_compiled() {
     let files = CompiledFiles::load();
-    assert_no_faults("include these blocks from a file that a test compiles", |page| files.missing(page));
+    assert_no_faults("take these blocks from a file that a test compiles", |page| files.missing(page));
 }
 
 #[test]
 fn block_without_compiled_source_is_reported() {
     let files = CompiledFiles::load();
-    let is_reported = |code: &str| !files.missing(&Page::with_text(&format!("```rust\n{code}\n```\n"))).is_empty();
-    assert!(!is_reported("{{#include ../../../../samples/tests/deploys.rs:gate}}"));
-    assert!(is_reported("{{#include ../../../../samples/tests/deploys.rs:gat}}"));
-    assert!(is_reported("{{#include ../../../../samples/services/rust/src/main.rs}}"));
-    assert!(is_reported("cx.sleep_forever();"));
+    let is_reported = |comment: &str| {
+        let page = Page::with_text(&format!("{comment}\n```rust\ncx.sleep_forever();\n```\n"));
+        !files.missing(&page).is_empty()
+    };
+    assert!(!is_reported("<!-- source: samples/tests/deploys.rs:gate -->"));
+    assert!(is_reported("<!-- source: samples/services/rust/src/main.rs -->"));
+    assert!(is_reported(""));
 }
 
 fn syntax_error(block: &Block<'_>) -> Option<String> {
@@ -107,8 +104,8 @@ fn syntax_error(block: &Block<'_>) -> Option<String> {
             let mut values = Deserializer::from_str(block.code).into_iter::<Value>();
             values.find_map(Result::err).map(|error| error.to_string())
         }
-        "ts" | "tsx" if !block.code.contains("/sdk/typescript/test/consumer/") => {
-            Some("include TypeScript from sdk/typescript/test/consumer, where a test compiles it".to_owned())
+        "ts" | "tsx" if !block.source.is_some_and(|source| source.file.starts_with(TYPESCRIPT)) => {
+            Some(format!("take TypeScript from {TYPESCRIPT}, where a test compiles it"))
         }
         _ => None,
     }
@@ -122,7 +119,7 @@ fn every_block_has_valid_syntax() {
 #[test]
 fn block_with_invalid_syntax_is_reported() {
     for (language, code) in [("sh", "echo 'open"), ("json", "{}\n[1,]"), ("ts", "let = ;")] {
-        assert!(syntax_error(&Block { language, code }).is_some(), "{code}");
+        assert!(syntax_error(&Block { language, code, source: None }).is_some(), "{code}");
     }
 }
 

@@ -76,7 +76,7 @@ fn misspelt_setting_is_reported_in_every_form() {
 #[test]
 fn page_of_settings_lists_every_setting() {
     let page = Page::named("reference/settings.md");
-    assert!(page.blocks().any(|block| block.code == "{{#include ../../../abide.toml}}\n"));
+    assert!(page.blocks().any(|block| block.source.is_some_and(|source| source.file == "ops/abide.toml")));
     let rows = table(&page.text, "## Cluster settings");
     let listed: BTreeSet<_> = rows.iter().map(|row| (row[0].trim_matches('`'), row[1].as_str())).collect();
     let actual = abide_model::setting::SETTINGS.iter().map(|setting| (setting.name, setting.default)).collect();
