@@ -19,7 +19,7 @@ use abide_model::table::{
 };
 use abide_model::testing::MemoryView;
 use abide_model::view::RawView as _;
-use abide_restore::{RestoreOrder, restore};
+use abide_restore::{RestoreOptions, restore};
 use abide_snapshot::{FolderStore, Repository, SnapshotKind, SnapshotMeta};
 use abide_storage::{FjallState, FjallStateSettings, Overlay};
 use anyhow::ensure;
@@ -96,7 +96,7 @@ async fn save(folder: &Path, objects: u64) -> anyhow::Result<Repository> {
 
 /// Returns the seconds of one restore. Verifies and removes the folder afterwards.
 async fn measure(repository: &Repository, data: &Path, partitions: u32, objects: u64) -> anyhow::Result<f64> {
-    let order = RestoreOrder {
+    let options = RestoreOptions {
         data: data.to_owned(),
         as_of: None,
         newest_of_each: false,
@@ -109,7 +109,7 @@ async fn measure(repository: &Repository, data: &Path, partitions: u32, objects:
         replay: abide_restore::ReplayOptions::default(),
     };
     let start = Instant::now();
-    restore(repository, &order).await?;
+    restore(repository, &options).await?;
     let seconds = start.elapsed().as_secs_f64();
     verify(data, partitions, objects)?;
     std::fs::remove_dir_all(data)?;

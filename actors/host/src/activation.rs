@@ -395,7 +395,10 @@ impl<P: Port> Activation<P> {
     fn load(&mut self, now: Instant) {
         self.interrupt_deployment();
         self.phase = ActivationPhase::Unloaded;
-        match self.env.submit(self.order(Job::Activate { object: (*self.object).clone(), loader: self.env.loader })) {
+        match self
+            .env
+            .submit(self.host_request(Job::Activate { object: (*self.object).clone(), loader: self.env.loader }))
+        {
             Ok(()) => {
                 self.phase = ActivationPhase::Loading { since: now };
                 self.retry = None;
@@ -407,7 +410,7 @@ impl<P: Port> Activation<P> {
         }
     }
 
-    fn order(&self, job: Job) -> HostRequest {
+    fn host_request(&self, job: Job) -> HostRequest {
         HostRequest { partition: self.partition, leadership: self.leadership, job }
     }
 

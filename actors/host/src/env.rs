@@ -432,14 +432,14 @@ impl<P: Port> Env<P> {
         self.next(of, failures)
     }
 
-    pub(crate) fn submit(&self, mut order: HostRequest) -> Result<(), Box<Refused>> {
+    pub(crate) fn submit(&self, mut request: HostRequest) -> Result<(), Box<Refused>> {
         if !self.marker.begin_submission() {
-            return Err(Box::new(Refused { order, refusal: Refusal::ShuttingDown }));
+            return Err(Box::new(Refused { request, refusal: Refusal::ShuttingDown }));
         }
-        if let Job::Answer { call, .. } = &mut order.job {
+        if let Job::Answer { call, .. } = &mut request.job {
             call.responder.unpark();
         }
-        self.port.submit(order).inspect_err(|refused| {
+        self.port.submit(request).inspect_err(|refused| {
             if refused.refusal == Refusal::Overloaded {
                 self.metrics.overloaded_log.increment(1);
             }
@@ -461,8 +461,8 @@ impl<P: Port> Env<P> {
     }
 
     /// Submits a request that matters only to a waiting caller. A refusal goes to that caller.
-    pub(crate) fn submit_or_refuse(&self, order: HostRequest) -> bool {
-        match self.submit(order) {
+    pub(crate) fn submit_or_refuse(&self, request: HostRequest) -> bool {
+        match self.submit(request) {
             Ok(()) => true,
             Err(refused) => {
                 self.metrics.calls_refused.increment(1);

@@ -352,10 +352,10 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
 }
 
 /// Submits a request that must not be lost while this node leads, and retries it in the background.
-pub(crate) fn submit_in_background<P: Port>(env: &Rc<Env<P>>, mut order: HostRequest) {
+pub(crate) fn submit_in_background<P: Port>(env: &Rc<Env<P>>, mut request: HostRequest) {
     loop {
-        match env.submit(order) {
-            Err(refused) if refused.refusal != Refusal::ShuttingDown => order = refused.order,
+        match env.submit(request) {
+            Err(refused) if refused.refusal != Refusal::ShuttingDown => request = refused.request,
             _ => return,
         }
         if !env.is_aside() {
@@ -366,20 +366,20 @@ pub(crate) fn submit_in_background<P: Port>(env: &Rc<Env<P>>, mut order: HostReq
     let env = Rc::clone(env);
     actix::spawn(async move {
         tokio::time::sleep(RETRY_MIN).await;
-        submit_with_retries(&env, order, || true).await;
+        submit_with_retries(&env, request, || true).await;
     });
 }
 
 /// Submits a request, retrying while the partition's queue is full and `wanted` holds. Returns
 /// whether it was submitted.
-async fn submit_with_retries<P: Port>(env: &Env<P>, mut order: HostRequest, wanted: impl Fn() -> bool) -> bool {
+async fn submit_with_retries<P: Port>(env: &Env<P>, mut request: HostRequest, wanted: impl Fn() -> bool) -> bool {
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
-        match env.submit(order) {
+        match env.submit(request) {
             Ok(()) => return true,
             // The next leader restarts the work from the log.
             Err(refused) if refused.refusal == Refusal::ShuttingDown => return false,
-            Err(refused) => order = refused.order,
+            Err(refused) => request = refused.request,
         }
         tokio::time::sleep(backoff.next_pause()).await;
         if !wanted() {

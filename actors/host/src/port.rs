@@ -18,7 +18,7 @@ pub trait Port: Clone + Send + 'static {
     /// Queues a request without waiting.
     ///
     /// Returns the request unprocessed if the queue is full or the driver has stopped.
-    fn submit(&self, order: HostRequest) -> Result<(), Box<Refused>>;
+    fn submit(&self, request: HostRequest) -> Result<(), Box<Refused>>;
 
     /// Returns `call` as [`crate::event::HostEvent::Read`], with a state that includes every earlier commit. A refusal
     /// goes to the caller.
@@ -34,14 +34,14 @@ pub type ReadCounter = Box<dyn Fn(&Outcome)>;
 #[derive(Debug, thiserror::Error)]
 #[error("the request was refused: {refusal}")]
 pub struct Refused {
-    pub order: HostRequest,
+    pub request: HostRequest,
     pub refusal: Refusal,
 }
 
 impl Refused {
     /// Sends the refusal to the waiting caller. Most durable work has none.
     pub(crate) fn reply(self) {
-        let responder = match self.order.job {
+        let responder = match self.request.job {
             Job::Propose { waiter, .. } => waiter.map(|waiter| waiter.responder),
             Job::Answer { call, .. } => Some(call.responder.into_sender()),
             Job::Activate { .. } => None,

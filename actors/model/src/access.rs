@@ -1,4 +1,4 @@
-//! The rows and orders of access control: tokens and the audit log. They exist only in the meta group, from
+//! The rows and commands of access control: tokens and the audit log. They exist only in the meta group, from
 //! [`crate::level::ACCESS_TOKENS`] on. Times are in ms since the Unix epoch.
 
 use std::collections::BTreeMap;
@@ -45,8 +45,8 @@ pub fn without_session_key(key: &[u8], value: Bytes) -> Result<Bytes, ReadError>
     Ok(AccessPolicy::encode_value(&policy))
 }
 
-impl AccessOrder {
-    /// Removes the session key, as [`without_session_key`] does for a row. Returns whether the order had one.
+impl AccessCommand {
+    /// Removes the session key, as [`without_session_key`] does for a row. Returns whether the command had one.
     pub fn remove_session_key(&mut self) -> bool {
         match &mut self.action {
             Some(AccessAction::Install(InstallToken { session_key: key, .. }))
@@ -219,9 +219,9 @@ pub struct AuditBoundsRow {
     pub unfinished: BTreeMap<u64, u64>,
 }
 
-/// An order of access control. Each is safe to repeat after an unknown outcome.
+/// A command of access control. Each is safe to repeat after an unknown outcome.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct AccessOrder {
+pub struct AccessCommand {
     #[prost(oneof = "AccessAction", tags = "1, 2, 3, 4, 5, 6, 7, 10, 11")]
     pub action: Option<AccessAction>,
 }

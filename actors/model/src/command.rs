@@ -13,27 +13,27 @@ use crate::active_build::ActiveBuildRow;
 use crate::authorization::ResultOwner;
 pub use crate::cluster::NodeInfo;
 use crate::collection::CollectionChange;
-use crate::erasure::{ErasureMessage, ErasureOrder, Removal};
+use crate::erasure::{ErasureCommand, ErasureMessage, Removal};
 use crate::error::CANCELLED;
-use crate::feed::FeedOrder;
+use crate::feed::FeedCommand;
 use crate::handover::{AttemptYield, Handover, Relay};
 use crate::id::{ActivationId, AwakeableId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
-use crate::import::ImportOrder;
+use crate::import::ImportCommand;
 use crate::index::claim::ClaimMessage;
-use crate::index::{IndexDefinition, IndexOrder};
+use crate::index::{IndexCommand, IndexDefinition};
 use crate::permit::PermitMessage;
 use crate::protocol::{Code, Failure, Header, RawMessage, SignalId, SignalResult};
 use crate::quota::Quotas;
 use crate::subscription::Ingest;
 use crate::transaction::PartLink;
 pub use meta::{
-    AnnounceNode, Deploy, FoundCluster, JoinNode, MetaAction, MetaOrder, PinLeader, PlaceReplicas, RaiseFeatures,
+    AnnounceNode, Deploy, FoundCluster, JoinNode, MetaAction, MetaCommand, PinLeader, PlaceReplicas, RaiseFeatures,
     SetNodeState, SetSetting, Undeploy,
 };
-pub use order::{Control, LetterOrder, Receipt, Verb};
+pub use order::{Control, LetterCommand, Receipt, Verb};
 pub use priority::{Priority, UnknownPriority};
 pub use schedule::{
-    CatchUp, Overlap, ScheduleAction, ScheduleDefinition, ScheduleEdit, ScheduleFire, ScheduleNext, ScheduleOrder,
+    CatchUp, Overlap, ScheduleAction, ScheduleCommand, ScheduleDefinition, ScheduleEdit, ScheduleFire, ScheduleNext,
 };
 
 /// The data of one raft entry.
@@ -97,30 +97,30 @@ pub enum Body {
     Deliver(Deliver),
     #[prost(message, tag = "11")]
     OutboxAck(OutboxAck),
-    /// An operator's order about a dead letter.
+    /// An operator's command about a dead letter.
     #[prost(message, tag = "12")]
-    Letter(LetterOrder),
+    Letter(LetterCommand),
     /// A change of a schedule, or its firing.
     #[prost(message, boxed, tag = "13")]
-    Schedule(Box<ScheduleOrder>),
+    Schedule(Box<ScheduleCommand>),
     /// Changes the cluster. Only [`PartitionId::META`] accepts it.
     #[prost(message, tag = "14")]
-    Meta(MetaOrder),
+    Meta(MetaCommand),
     /// Since [`crate::level::ERASURE`].
     #[prost(message, boxed, tag = "15")]
-    Erasure(Box<ErasureOrder>),
+    Erasure(Box<ErasureCommand>),
     /// Since [`crate::level::INDEXES`].
     #[prost(message, boxed, tag = "16")]
-    Index(Box<IndexOrder>),
+    Index(Box<IndexCommand>),
     /// Since [`crate::level::FEEDS`].
     #[prost(message, tag = "20")]
-    Feed(FeedOrder),
+    Feed(FeedCommand),
     /// Since [`crate::level::SUBSCRIPTIONS`].
     #[prost(message, boxed, tag = "21")]
     Ingest(Box<Ingest>),
     /// Since [`crate::level::IMPORTS`].
     #[prost(message, tag = "25")]
-    Import(ImportOrder),
+    Import(ImportCommand),
     /// Since [`crate::level::HANDOVERS`], like the next two.
     #[prost(message, tag = "26")]
     Handover(Handover),

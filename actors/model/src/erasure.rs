@@ -274,9 +274,9 @@ pub struct TrackedServiceRow {
     pub is_complete: bool,
 }
 
-/// A node's order about erasures. It is safe to repeat after an unknown outcome.
+/// A node's command about erasures. It is safe to repeat after an unknown outcome.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct ErasureOrder {
+pub struct ErasureCommand {
     /// An operator's erasure to start.
     #[prost(message, optional, tag = "1")]
     pub start: Option<Erasure>,

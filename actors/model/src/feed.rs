@@ -49,7 +49,7 @@ pub fn subject_key(row_key: &[u8]) -> RowKey {
 
 /// Creates or drops the feed of a service in one partition.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct FeedOrder {
+pub struct FeedCommand {
     #[prost(string, tag = "1")]
     pub service: String,
     #[prost(bool, tag = "2")]

@@ -10,7 +10,7 @@ mod site;
 use prost::Message;
 
 pub use self::copy::{COPY_ID_PREFIX, CopyMark, is_copy_id};
-pub use self::list::{ErasedKeys, HOLDS_MAX, HoldAction, HoldOrder, HoldsRow, QUARANTINE_WINDOW_MS, TooManyHolds};
+pub use self::list::{ErasedKeys, HOLDS_MAX, HoldAction, HoldCommand, HoldsRow, QUARANTINE_WINDOW_MS, TooManyHolds};
 pub use self::site::{CodePhase, CodeSite, HoldScope, SlowCall};
 use crate::erasure::KeySelection;
 use crate::error::HANDLER_HELD;

@@ -19,8 +19,8 @@ pub const MARK: u64 = 0;
 const ID_HEADER: &str = "x-abide-restate-id";
 
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct ImportOrder {
-    /// A refused item ends the order. Earlier items stay applied.
+pub struct ImportCommand {
+    /// A refused item ends the command. Earlier items stay applied.
     #[prost(message, repeated, tag = "1")]
     pub items: Vec<ImportItem>,
 }

@@ -226,7 +226,7 @@ pub struct IndexDefinitionRow {
     /// Whether some stored value of any partition may still lack its claim. Since [`crate::level::POSTPONED_TURNS`].
     #[prost(bool, tag = "8")]
     pub lacks_claims: bool,
-    /// Log time of the latest order to add the index. Each node sends one when it starts.
+    /// Log time of the latest command to add the index. Each node sends one when it starts.
     #[prost(uint64, tag = "14")]
     pub declared_at: u64,
     /// The names under which other builds store variants of this version.
@@ -240,30 +240,30 @@ pub struct IndexRow {
     /// The indexed values, as a JSON array. The row's key cannot restore them, because it ignores their spelling.
     #[prost(string, tag = "1")]
     pub values: String,
-    /// Whether a long string was cut, or null stands for a value without an order.
+    /// Whether a long string was truncated, or null stands for a value that cannot be sorted.
     #[prost(bool, tag = "2")]
     pub is_partial: bool,
 }
 
 /// Adds or drops an index in one partition. Repeating it is safe.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct IndexOrder {
+pub struct IndexCommand {
     #[prost(message, required, tag = "1")]
     pub definition: IndexDefinition,
     #[prost(enumeration = "IndexOrigin", tag = "2")]
     pub origin: i32,
     #[prost(bool, tag = "3")]
     pub drops: bool,
-    /// Whether the order only clears [`IndexDefinitionRow::lacks_claims`].
+    /// Whether the command only clears [`IndexDefinitionRow::lacks_claims`].
     #[prost(bool, tag = "4")]
     pub confirms_claims: bool,
-    /// Whether the order applies only beside the version that it upgrades, whose origin it takes. It then cannot undo
-    /// a concurrent order of an operator.
+    /// Whether this command applies only if the index's previous version exists. It then copies that version's origin,
+    /// and cannot undo a concurrent command of an operator.
     #[prost(bool, tag = "15")]
     pub upgrades: bool,
 }
 
-impl IndexOrder {
+impl IndexCommand {
     #[must_use]
     pub fn adding(definition: IndexDefinition, origin: IndexOrigin) -> Self {
         Self { definition, origin: origin.into(), ..Self::default() }

@@ -101,7 +101,7 @@ impl ScopeRulesRow {
 
 /// Changes rules, either all of them or none.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct ScopeRuleOrder {
+pub struct ScopeRuleCommand {
     #[prost(message, repeated, tag = "1")]
     pub changes: Vec<ScopeRuleChange>,
 }

@@ -72,7 +72,9 @@ use abide_host::argument::{self, NewArgument};
 use abide_host::trace::Tracer;
 use abide_host::{Completion, HostHandle, Refusal};
 use abide_inspect::LetterAddress;
-use abide_model::command::{self, Body, Control, Form, Invoke, LetterOrder, MigrationMark, Signal, StateEdit, Target};
+use abide_model::command::{
+    self, Body, Control, Form, Invoke, LetterCommand, MigrationMark, Signal, StateEdit, Target,
+};
 use abide_model::effect::Answer;
 use abide_model::error::UNSUPPORTED;
 use abide_model::hold::CodeSite;
@@ -573,7 +575,7 @@ impl Engine {
             result: Some(result),
             awakeable_token: None,
         });
-        self.0.router.order_at(target.partition_key, body).await
+        self.0.router.propose_at(target.partition_key, body).await
     }
 
     /// Completes an awakeable. Returns [`Answer::NotFound`] if the invocation did not issue this id.
@@ -584,7 +586,7 @@ impl Engine {
         let signal = SignalId::Index(id.signal);
         self.0.validator.check_answer(id.invocation, signal, Some(id.token_bytes()), &mut result).await?;
         let body = Body::Signal(Signal::completing(id, Some(result)));
-        self.0.router.order_at(id.invocation.partition_key, body).await
+        self.0.router.propose_at(id.invocation.partition_key, body).await
     }
 
     /// Applies an operator's order. Fails with [`EngineError::Invalid`] if it names a version that is not bound.
@@ -617,7 +619,7 @@ impl Engine {
         let receipt = key.filter(|_| matches!(order, Order::Restart { .. })).map(|key| key.receipt(fresh));
         self.0
             .router
-            .order_at(target.partition_key, Body::Control(Control { receipt, ..order.into_command(target, fresh) }))
+            .propose_at(target.partition_key, Body::Control(Control { receipt, ..order.into_command(target, fresh) }))
             .await
     }
 
@@ -690,22 +692,22 @@ impl Engine {
         }
         let Some(failed) = InvocationId::from_bytes(&letter.row.invocation) else { return Ok(Answer::NotFound) };
         let fresh = fresh_id(failed.partition_key);
-        let order = LetterOrder {
+        let order = LetterCommand {
             service: at.service.clone(),
             seq: at.seq,
             redrive_as: Bytes::copy_from_slice(&fresh.to_bytes()),
             awakeable_token: random::awakeable_token(),
             receipt: key.map(|key| key.receipt(fresh)),
         };
-        self.order_in(at.partition, Body::Letter(order)).await
+        self.propose_in(at.partition, Body::Letter(order)).await
     }
 
     pub async fn drop_letter(&self, at: &LetterAddress) -> Result<Answer, EngineError> {
         if at.partition.0 >= self.partitions() {
             return Ok(Answer::NotFound);
         }
-        let body = Body::Letter(LetterOrder { service: at.service.clone(), seq: at.seq, ..LetterOrder::default() });
-        self.order_in(at.partition, body).await
+        let body = Body::Letter(LetterCommand { service: at.service.clone(), seq: at.seq, ..LetterCommand::default() });
+        self.propose_in(at.partition, body).await
     }
 
     /// Begins the wait of a stopping node for its steps.
@@ -715,8 +717,8 @@ impl Engine {
     }
 
     /// Sends a command to the partition's leader and waits for its answer.
-    pub async fn order_in(&self, partition: PartitionId, body: Body) -> Result<Answer, EngineError> {
-        self.0.router.order_in(partition, body).await
+    pub async fn propose_in(&self, partition: PartitionId, body: Body) -> Result<Answer, EngineError> {
+        self.0.router.propose_in(partition, body).await
     }
 
     /// Builds the invocation for a request. Every refusal here precedes the first copy, so nothing was accepted.

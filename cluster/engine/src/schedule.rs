@@ -14,7 +14,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 pub use check::check_name;
-pub(crate) use run::{Runner, order, zone_offset};
+pub(crate) use run::{Runner, schedule_command, zone_offset};
 pub use state::{ScheduleSettings, ScheduleState};
 pub use write::ScheduleWrite;
 

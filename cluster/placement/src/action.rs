@@ -1,12 +1,12 @@
 //! The steps of a plan, and the limits on them.
 
-use abide_model::command::MetaOrder;
+use abide_model::command::MetaCommand;
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Propose this in meta.
-    Meta(MetaOrder),
+    Meta(MetaCommand),
     /// Have the leader of a group change its members.
     ChangeMembers {
         partition: PartitionId,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use abide_model::command::{MetaAction, MetaOrder};
+use abide_model::command::{MetaAction, MetaCommand};
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::table::{NodeState, PlacementRow};
 
@@ -50,7 +50,7 @@ fn in_order<'a>(cx: &PlanContext<'a>) -> impl Iterator<Item = (PartitionId, &'a 
 }
 
 fn placed(partition: PartitionId, row: &PlacementRow, nodes: &BTreeSet<NodeId>) -> Action {
-    Action::Meta(MetaOrder::new(MetaAction::Place(target::order(partition, row, nodes))))
+    Action::Meta(MetaCommand::new(MetaAction::Place(target::place(partition, row, nodes))))
 }
 
 /// Updates outdated placements and marks their partitions busy.

@@ -90,8 +90,8 @@ fn is_blocked_by_only_voter(row: &PlacementRow, group: &GroupSeen, node: NodeId)
     is_only_voter(group, node) && row.on(node).is_some_and(|wanted| !group.voters.contains(&wanted))
 }
 
-/// Builds the order that places the partition on `nodes`, keeping existing replicas.
-pub(crate) fn order(partition: PartitionId, row: &PlacementRow, nodes: &BTreeSet<NodeId>) -> PlaceReplicas {
+/// Builds the command that places the partition on `nodes`, keeping existing replicas.
+pub(crate) fn place(partition: PartitionId, row: &PlacementRow, nodes: &BTreeSet<NodeId>) -> PlaceReplicas {
     let replica = |node: &NodeId| row.on(*node).unwrap_or(ReplicaId::first(*node)).to_u64();
     PlaceReplicas { partition: partition.0, replicas: nodes.iter().map(replica).collect(), version: row.version }
 }

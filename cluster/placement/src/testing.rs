@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use abide_machine::Machine;
 use abide_model::command::{
-    Body, Command, FoundCluster, JoinNode, MetaAction, MetaOrder, NodeInfo, PinLeader, PlaceReplicas, SetNodeState,
+    Body, Command, FoundCluster, JoinNode, MetaAction, MetaCommand, NodeInfo, PinLeader, PlaceReplicas, SetNodeState,
     SetSetting,
 };
 use abide_model::effect::{Answer, Effect};
@@ -81,7 +81,7 @@ impl ModelCluster {
             info: Some(info(1, "")),
             runs_one_build: false,
         };
-        assert_eq!(world.order(MetaAction::Found(found)), Answer::Done);
+        assert_eq!(world.submit(MetaAction::Found(found)), Answer::Done);
         let first = ReplicaId::first(NodeId(1));
         for partition in (0..partitions).map(PartitionId).chain([PartitionId::META]) {
             let group = ModelGroup {
@@ -107,8 +107,8 @@ impl ModelCluster {
         world
     }
 
-    pub(crate) fn order(&mut self, action: MetaAction) -> Answer {
-        let command = Command { request: 1, body: Some(Body::Meta(MetaOrder::new(action))) };
+    pub(crate) fn submit(&mut self, action: MetaAction) -> Answer {
+        let command = Command { request: 1, body: Some(Body::Meta(MetaCommand::new(action))) };
         let transition = self.machine.apply(&self.rows, command).unwrap();
         self.rows.write(transition.writes);
         match transition.effects.into_iter().next() {
@@ -118,27 +118,27 @@ impl ModelCluster {
     }
 
     pub(crate) fn join(&mut self, n: u32, zone: &str) {
-        let order = JoinNode { info: Some(info(n, zone)), partitions: 0 };
-        assert_eq!(self.order(MetaAction::Join(order)), Answer::Node(NodeId(n)));
+        let command = JoinNode { info: Some(info(n, zone)), partitions: 0 };
+        assert_eq!(self.submit(MetaAction::Join(command)), Answer::Node(NodeId(n)));
         self.silent.insert(NodeId(n), 0);
     }
 
     pub(crate) fn set_state(&mut self, node: u32, state: NodeState) -> Answer {
-        self.order(MetaAction::SetNodeState(SetNodeState { node, state: state as i32 }))
+        self.submit(MetaAction::SetNodeState(SetNodeState { node, state: state as i32 }))
     }
 
     pub(crate) fn set(&mut self, name: &str, value: u64) {
-        let order = SetSetting { name: name.into(), value: Some(value.to_string()) };
-        assert_eq!(self.order(MetaAction::SetSetting(order)), Answer::Done);
+        let command = SetSetting { name: name.into(), value: Some(value.to_string()) };
+        assert_eq!(self.submit(MetaAction::SetSetting(command)), Answer::Done);
     }
 
     pub(crate) fn pin(&mut self, partition: PartitionId, node: u32) {
-        assert_eq!(self.order(MetaAction::Pin(PinLeader { partition: partition.0, node })), Answer::Done);
+        assert_eq!(self.submit(MetaAction::Pin(PinLeader { partition: partition.0, node })), Answer::Done);
     }
 
     pub(crate) fn place(&mut self, partition: PartitionId, replicas: Vec<u64>) -> Answer {
         let version = self.row(partition).version;
-        self.order(MetaAction::Place(PlaceReplicas { partition: partition.0, replicas, version }))
+        self.submit(MetaAction::Place(PlaceReplicas { partition: partition.0, replicas, version }))
     }
 
     pub(crate) fn wanted(&self) -> Wanted {
@@ -250,11 +250,11 @@ impl ModelCluster {
         let mut touched = BTreeSet::new();
         for action in actions {
             match action {
-                Action::Meta(order) => {
-                    let action = order.action.clone().expect("an order has an action");
+                Action::Meta(command) => {
+                    let action = command.action.clone().expect("a command has an action");
                     let MetaAction::Place(place) = &action else { panic!("only placements are planned: {action:?}") };
                     assert!(touched.insert(PartitionId(place.partition)), "two actions for one partition: {actions:?}");
-                    assert_eq!(self.order(action.clone()), Answer::Done, "{action:?}");
+                    assert_eq!(self.submit(action.clone()), Answer::Done, "{action:?}");
                 }
                 Action::ChangeMembers { partition, leader, voters, learners } => {
                     assert!(touched.insert(*partition), "two actions for one partition: {actions:?}");

@@ -10,7 +10,7 @@ use abide_snapshot::Repository;
 
 use crate::meta::{self, SavedMeta, is_in};
 use crate::repository::{Relatives, last_saved, restored_at};
-use crate::{ErasureDecision, FillOrder, RestoreError, error};
+use crate::{ErasureDecision, FillOptions, RestoreError, error};
 
 /// Access that one cluster has withdrawn, and that the restored moment would have granted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl SavedAccess {
 /// founding.
 pub(crate) async fn restrict(
     repository: &Repository,
-    order: &FillOrder,
+    options: &FillOptions,
     past: &mut SavedMeta,
     newest: &SavedMeta,
 ) -> Result<LaterAccess, RestoreError> {
@@ -76,10 +76,10 @@ pub(crate) async fn restrict(
     let restored_at = restored_at(repository, past.founded_at).await?;
     for relative in Relatives::of(repository).await?.clusters {
         let id = &relative.cluster().cluster_id;
-        if order.replay.other_clusters.get(id) == Some(&ErasureDecision::Ignore) {
+        if options.replay.other_clusters.get(id) == Some(&ErasureDecision::Ignore) {
             continue;
         }
-        let fault = match newest_after(&relative, order, restored_at).await {
+        let fault = match newest_after(&relative, options, restored_at).await {
             Ok(later) => {
                 restrictions.extend(apply(&relative, &later, Kinship::Relative, past)?);
                 later.damage()
@@ -93,9 +93,9 @@ pub(crate) async fn restrict(
 }
 
 /// Returns no rows if `relative` has saved nothing after `time`.
-async fn newest_after(relative: &Repository, order: &FillOrder, time: Millis) -> Result<SavedMeta, RestoreError> {
+async fn newest_after(relative: &Repository, options: &FillOptions, time: Millis) -> Result<SavedMeta, RestoreError> {
     if last_saved(relative).await? > Some(time) {
-        meta::newest(relative, order).await
+        meta::newest(relative, options).await
     } else {
         Ok(SavedMeta::default())
     }

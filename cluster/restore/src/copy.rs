@@ -24,7 +24,7 @@ const PAGE_BYTES: usize = 1 << 20;
 
 /// The parameters of a copy.
 #[derive(Clone, Debug)]
-pub struct CopyOrder {
+pub struct CopyOptions {
     /// The folder of the node, which must not run.
     pub data: PathBuf,
     /// Whether the tables are copied alone if the log cannot be applied.
@@ -68,10 +68,10 @@ struct ReplicaState {
 ///
 /// # Errors
 /// [`RestoreError`]; snapshots that were made by then stay.
-pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<CopiedFolder, RestoreError> {
+pub async fn copy(store: Arc<dyn ObjectStore>, options: &CopyOptions) -> Result<CopiedFolder, RestoreError> {
     let identity =
-        DataDir::peek_identity(&order.data)?.ok_or_else(|| RestoreError::NoNode { path: order.data.clone() })?;
-    let folder = DataDir::open_or_create(&order.data, &expected(&identity))?;
+        DataDir::peek_identity(&options.data)?.ok_or_else(|| RestoreError::NoNode { path: options.data.clone() })?;
+    let folder = DataDir::open_or_create(&options.data, &expected(&identity))?;
     let mut log = FjallLog::open(&folder.log_dir(), FjallLogSettings::default())?;
     let state = Arc::new(FjallState::open(&folder.state_dir(), FjallStateSettings::default())?);
     let meta_tables = Overlay::open(PartitionId::META.0, log.recover(PartitionId::META.0)?.generation, state.clone());
@@ -80,13 +80,13 @@ pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<Copi
     for partition in (0..identity.partitions).map(PartitionId).chain([PartitionId::META]) {
         let recovered = log.recover(partition.0)?;
         if !recovered.owner.is_some_and(|owner| owner.removed) {
-            found.extend(read_replica(partition, recovered, &state, &identity, features, order)?);
+            found.extend(read_replica(partition, recovered, &state, &identity, features, options)?);
         }
     }
     // Only meta has the row of the cluster.
     let founded_at = found.iter().map(|replica| replica.meta.founded_at).max().unwrap_or_default();
     let repository = Repository::open_or_create(store, &identity.cluster_id, identity.partitions).await?;
-    record_erasures(&repository, order, &found, founded_at).await?;
+    record_erasures(&repository, options, &found, founded_at).await?;
     let mut copied = CopiedFolder::default();
     for ReplicaState { meta, rows, missing, committed, .. } in found {
         let meta = SnapshotMeta { founded_at, ..meta };
@@ -107,15 +107,15 @@ pub async fn copy(store: Arc<dyn ObjectStore>, order: &CopyOrder) -> Result<Copi
 /// snapshots gets them. Earlier releases would never remove them.
 async fn record_erasures(
     repository: &Repository,
-    order: &CopyOrder,
+    options: &CopyOptions,
     replicas: &[ReplicaState],
     founded_at: u64,
 ) -> Result<(), RestoreError> {
     let mut erasures = Vec::from_iter(replicas.iter().flat_map(|replica| replica.erasures.iter().cloned()));
-    if let Some(stored) = DataDir::unsaved_erasures(&order.data)? {
+    if let Some(stored) = DataDir::unsaved_erasures(&options.data)? {
         match ErasureBatch::from_stored("ERASED", stored.into()) {
             Ok(unsaved) => erasures.extend(unsaved.erasures),
-            Err(_) if order.allow_incomplete => {}
+            Err(_) if options.allow_incomplete => {}
             Err(error) => return Err(RestoreError::UnsavedErasures(error)),
         }
     }
@@ -125,7 +125,7 @@ async fn record_erasures(
         return Ok(());
     }
     let batch = ErasureBatch { founded_at, erasures, ..ErasureBatch::default() };
-    Ok(repository.put_erasures(&batch, order.now, 0).await?)
+    Ok(repository.put_erasures(&batch, options.now, 0).await?)
 }
 
 /// Returns the feature level of the folder's data, so that the release that wrote it can run on its restored copy.
@@ -150,7 +150,7 @@ fn read_replica(
     state: &Arc<FjallState>,
     identity: &Identity,
     features: u32,
-    order: &CopyOrder,
+    options: &CopyOptions,
 ) -> Result<Option<ReplicaState>, RestoreError> {
     let mut tables = Overlay::open(partition.0, log.generation, state.clone());
     let stored = tables.get::<Applied>(&()).map_err(error::rows(partition))?;
@@ -166,7 +166,7 @@ fn read_replica(
         state_hash: 0,
         node_id: identity.node_id,
         features,
-        created_at: order.now,
+        created_at: options.now,
         // An offline copy belongs to no cut.
         cut: 0,
         founded_at: founded_at(&tables).map_err(error::rows(partition))?,
@@ -174,7 +174,7 @@ fn read_replica(
     if missing > 0 {
         match apply_log(log, tables.stored(), identity.partitions, &template, committed) {
             Ok(replayed) => return Ok(Some(replayed)),
-            Err(_) if order.allow_incomplete => {}
+            Err(_) if options.allow_incomplete => {}
             Err(error) => return Err(RestoreError::Incomplete { partition, entries: missing, source: error.into() }),
         }
     }

@@ -8,7 +8,7 @@ use abide_snapshot::Repository;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::candidates::Candidates;
-use crate::{FillOrder, PassedOver, RestoreError};
+use crate::{FillOptions, PassedOver, RestoreError};
 
 /// Maximum number of partitions whose manifests are read at once.
 const READS_MAX: usize = 16;
@@ -25,9 +25,9 @@ pub(crate) struct StoredCuts {
 }
 
 impl StoredCuts {
-    /// Reads all manifests, because the last whole cut may be arbitrarily old. Snapshots made after `order.as_of` and
+    /// Reads all manifests, because the last whole cut may be arbitrarily old. Snapshots made after `options.as_of` and
     /// partitions that are left out do not count for a whole cut.
-    pub(crate) async fn of(repository: &Repository, order: &FillOrder) -> Result<Self, RestoreError> {
+    pub(crate) async fn of(repository: &Repository, options: &FillOptions) -> Result<Self, RestoreError> {
         let mut all = Vec::new();
         let mut times = BTreeMap::new();
         let mut newest = 0;
@@ -43,8 +43,8 @@ impl StoredCuts {
         let mut reads = reads.buffered(READS_MAX);
         while let Some((partition, mut saved, unreadable)) = reads.try_next().await? {
             newest = saved.iter().map(|meta| meta.cut).fold(newest, u64::max);
-            saved.retain(|meta| order.as_of.is_none_or(|as_of| meta.created_at <= as_of));
-            if !order.without.contains(&partition) {
+            saved.retain(|meta| options.as_of.is_none_or(|as_of| meta.created_at <= as_of));
+            if !options.without.contains(&partition) {
                 times.extend(saved.iter().map(|meta| (meta.cut, meta.created_at)));
                 all.push(saved.iter().map(|meta| meta.cut).collect());
             }
@@ -52,7 +52,7 @@ impl StoredCuts {
         }
         let mut whole = in_common(&all);
         // As in `CutIndex::taken_by`, which knows nothing of partitions that are left out.
-        if order.as_of.is_some() {
+        if options.as_of.is_some() {
             whole.sort_by_key(|cut| Reverse(times.get(cut)));
         }
         Ok(Self { whole, newest, passed })

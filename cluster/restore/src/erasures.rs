@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use abide_model::command::{Body, Command};
-use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, ErasureRow, KeySelection, UnauditedRow};
+use abide_model::erasure::{Erasure, ErasureCommand, ErasureId, ErasureRow, KeySelection, UnauditedRow};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::level;
 use abide_model::table::{ActiveErasures, AuditEntries, Erasures, Table as _};
@@ -21,7 +21,7 @@ use crate::offline::OfflineTables;
 use crate::repository::{Relatives, restored_at};
 use crate::rewrite::{put, update};
 use crate::subscriptions::KafkaExposure;
-use crate::{ErasureDecision, FillOrder, RestoreError, error, subscriptions};
+use crate::{ErasureDecision, FillOptions, RestoreError, error, subscriptions};
 use traces::TraceSearch;
 
 /// Bytes of memory for the erasures that a command reads to hide their keys.
@@ -290,7 +290,7 @@ impl ErasureSource {
 
 /// The erasures that a restore has found so far.
 struct Repetition<'a> {
-    order: &'a FillOrder,
+    options: &'a FillOptions,
     tables: &'a OfflineTables<'a>,
     is_supported: bool,
     ids: BTreeSet<ErasureId>,
@@ -311,7 +311,7 @@ struct Repetition<'a> {
 impl Repetition<'_> {
     /// Returns whether the erasure counts, and has neither reached the tables nor been added.
     fn is_missing(&mut self, source: &ErasureSource, id: ErasureId) -> Result<bool, RestoreError> {
-        let counts = id.started_at() >= source.earliest && !self.order.replay.undone_erasures.ids.contains(&id);
+        let counts = id.started_at() >= source.earliest && !self.options.replay.undone_erasures.ids.contains(&id);
         if !counts || self.ids.contains(&id) || self.begun.contains(&id) {
             return Ok(false);
         }
@@ -405,7 +405,7 @@ impl Repetition<'_> {
         if portion.by_id.is_empty() {
             return Ok(());
         }
-        if let Some(redact) = self.order.replay.redactor {
+        if let Some(redact) = self.options.replay.redactor {
             let is_erased = |service: Option<&str>, key: &str| {
                 let stored = service.map(|name| self.stored_names.get(name).map_or(name, String::as_str));
                 portion.of_key(stored, key).next().is_some()
@@ -432,7 +432,7 @@ impl Repetition<'_> {
         }
         self.tables.deliver_all()?;
         let mut lacking = BTreeSet::new();
-        for partition in self.tables.partitions().filter(|partition| !self.order.without.contains(partition)) {
+        for partition in self.tables.partitions().filter(|partition| !self.options.without.contains(partition)) {
             let view = self.tables.view(partition);
             for id in &self.keyless {
                 lacking.extend(view.get::<Erasures>(id).map_err(error::rows(partition))?.is_none().then_some(*id));
@@ -450,12 +450,12 @@ impl Repetition<'_> {
 /// It also fails if a related cluster has erasures on which the operator has not decided.
 pub(crate) async fn repeat(
     repository: &Repository,
-    order: &FillOrder,
+    options: &FillOptions,
     loaded: &[LoadedPartition],
     replayed_until: Option<Millis>,
     tables: &OfflineTables<'_>,
 ) -> Result<RepeatedErasures, RestoreError> {
-    if order.replay.undone_erasures.all {
+    if options.replay.undone_erasures.all {
         return Ok(RepeatedErasures::default());
     }
     let metas = || loaded.iter().map(|one| &one.manifest.meta);
@@ -468,7 +468,7 @@ pub(crate) async fn repeat(
     let earliest = Millis(tables.log_time.plus(1).0.saturating_sub(ERASURE_SPREAD_MS));
     let mut sources = vec![ErasureSource { cluster: repository.clone(), founded_at, since, moment, earliest }];
     let restored_at = restored_at(repository, founded_at).await?;
-    let decisions = &order.replay.other_clusters;
+    let decisions = &options.replay.other_clusters;
     for (id, decision) in decisions {
         if *decision == ErasureDecision::Repeat && *id != repository.cluster().cluster_id {
             sources
@@ -479,7 +479,7 @@ pub(crate) async fn repeat(
     let undecided = clusters.into_iter().filter(|other| !decisions.contains_key(&other.cluster().cluster_id));
     let undecided = Vec::from_iter(undecided.map(|other| ErasureSource::other(other, restored_at)));
     let mut found = Repetition {
-        order,
+        options,
         tables,
         is_supported: tables.level >= level::ERASURE.into(),
         ids: BTreeSet::new(),
@@ -493,7 +493,7 @@ pub(crate) async fn repeat(
         damage,
     };
     found.add_all(&sources).await?;
-    let recovers_earlier_release = founded_at == 0 && order.as_of.is_none();
+    let recovers_earlier_release = founded_at == 0 && options.as_of.is_none();
     if !found.keyless.is_empty() && !recovers_earlier_release {
         let named = Vec::from_iter(found.keyless.iter().take(NAMED_IDS_MAX).map(ToString::to_string));
         return Err(RestoreError::UnrecordedErasure { named: named.join(","), count: found.keyless.len() });
@@ -511,7 +511,7 @@ pub(crate) async fn repeat(
     Ok(report)
 }
 
-/// Returns a partition that has not begun the erasure. The others would ignore its order.
+/// Returns a partition that has not begun the erasure. The others would ignore its command.
 fn partition_without(id: ErasureId, tables: &OfflineTables<'_>) -> Result<Option<PartitionId>, RestoreError> {
     for partition in tables.partitions() {
         if tables.view(partition).get::<Erasures>(&id).map_err(error::rows(partition))?.is_none() {
@@ -525,15 +525,15 @@ fn partition_without(id: ErasureId, tables: &OfflineTables<'_>) -> Result<Option
 fn begin(erasures: SavedErasures, tables: &OfflineTables<'_>) -> Result<(), RestoreError> {
     // Messages in flight would otherwise arrive after the erasures, and create the keys again.
     tables.deliver_all()?;
-    let mut orders: BTreeMap<PartitionId, Vec<Command>> = BTreeMap::new();
+    let mut commands: BTreeMap<PartitionId, Vec<Command>> = BTreeMap::new();
     for (id, keys) in erasures.by_id {
         let Some(partition) = partition_without(id, tables)? else { continue };
         let start = Some(Erasure { id: id.to_bytes(), keys, ..Erasure::default() });
-        let order = Box::new(ErasureOrder { start, ..ErasureOrder::default() });
-        orders.entry(partition).or_default().push(Command::new(Body::Erasure(order)));
+        let erasure = Box::new(ErasureCommand { start, ..ErasureCommand::default() });
+        commands.entry(partition).or_default().push(Command::new(Body::Erasure(erasure)));
     }
-    for (partition, orders) in orders {
-        tables.apply(partition, orders)?;
+    for (partition, commands) in commands {
+        tables.apply(partition, commands)?;
     }
     tables.deliver_all()
 }

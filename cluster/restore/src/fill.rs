@@ -19,7 +19,7 @@ use crate::split::PartitionSplit;
 use crate::split::messages::OutboxDrain;
 use crate::transactions::{self, TransactionRisks};
 use crate::{
-    AccessRestriction, FillOrder, Gap, LogUse, PassedOver, RestoreError, SavedDeployment, applied, error, logs, meta,
+    AccessRestriction, FillOptions, Gap, LogUse, PassedOver, RestoreError, SavedDeployment, applied, error, logs, meta,
     schedules,
 };
 
@@ -86,7 +86,7 @@ pub struct Restored {
     pub passed: Vec<PassedOver>,
     /// Whether the store has a later state outside of the restored cut, such as the copy of a surviving node.
     pub has_newer: bool,
-    /// Whether the continuous log has later entries, although the order asked for the newest state.
+    /// Whether the continuous log has later entries, although the options asked for the newest state.
     pub is_behind_log: bool,
     /// Whether the state is the copy of one of several replicas, so that it may lack changes from before the copy.
     pub may_lag: bool,
@@ -125,21 +125,21 @@ impl Report {
 /// Any error leaves the store unusable.
 pub async fn fill(
     repository: &Repository,
-    order: &FillOrder,
+    options: &FillOptions,
     store: Arc<dyn StateStore>,
 ) -> Result<Filled, RestoreError> {
-    fill_from(repository, order, Moment::reach(repository, order).await?, store).await
+    fill_from(repository, options, Moment::reach(repository, options).await?, store).await
 }
 
 pub(crate) async fn fill_from(
     repository: &Repository,
-    order: &FillOrder,
+    options: &FillOptions,
     moment: Option<Moment>,
     store: Arc<dyn StateStore>,
 ) -> Result<Filled, RestoreError> {
     let store = &store;
-    let split = PartitionSplit::of(repository, order)?;
-    let cuts = StoredCuts::of(repository, order).await?;
+    let split = PartitionSplit::of(repository, options)?;
+    let cuts = StoredCuts::of(repository, options).await?;
     let newest_cut = cuts.newest;
     let has_doubtful_date = cuts.whole.first() != cuts.whole.iter().max();
     let mut replayed = None;
@@ -148,9 +148,9 @@ pub(crate) async fn fill_from(
         Some(mut moment) => {
             replayed = Some(moment.summary.clone());
             replayed_meta = Some(moment.meta()?);
-            with_passed(moment.load(repository, order, split, store).await?, cuts.passed)
+            with_passed(moment.load(repository, options, split, store).await?, cuts.passed)
         }
-        None => load_all(repository, order, cuts, split, store).await?,
+        None => load_all(repository, options, cuts, split, store).await?,
     };
     // The log may have begun a cut that no partition has saved.
     let newest_cut = loaded.iter().map(|one| one.applied.cut).fold(newest_cut, u64::max);
@@ -160,11 +160,11 @@ pub(crate) async fn fill_from(
         }
     }
     let gaps = settle(&loaded, split, store)?;
-    let mut risks = (!gaps.is_empty() || !order.without.is_empty()).then(TransactionRisks::default);
+    let mut risks = (!gaps.is_empty() || !options.without.is_empty()).then(TransactionRisks::default);
     for partition in &loaded {
         let saved = split.parent_view(store, partition.id.partition);
         for child in split.children(partition.id.partition) {
-            logs::mark_ends(store, child, &saved, order.nonce)?;
+            logs::mark_ends(store, child, &saved, options.nonce)?;
         }
         if let Some(risks) = &mut risks {
             let log_time = Millis(partition.applied.log_time);
@@ -174,20 +174,20 @@ pub(crate) async fn fill_from(
             schedules::forget_lost_runs(store, partition.id.partition, repository.cluster().partitions)?;
         }
     }
-    let keeps_id = order.cluster_id == repository.cluster().cluster_id;
-    let carried = meta::carry_over(repository, order, replayed_meta, keeps_id, store).await?;
+    let keeps_id = options.cluster_id == repository.cluster().cluster_id;
+    let carried = meta::carry_over(repository, options, replayed_meta, keeps_id, store).await?;
     let mut log = Vec::new();
     for partition in &loaded {
         for child in split.children(partition.id.partition) {
-            log.push(found(&**store, partition, child, newest_cut, keeps_id, order.nonce)?);
+            log.push(found(&**store, partition, child, newest_cut, keeps_id, options.nonce)?);
         }
     }
     let log_time = loaded.iter().map(|one| one.applied.log_time).max().unwrap_or(0);
-    for partition in order.without.iter().copied() {
+    for partition in options.without.iter().copied() {
         // The store refuses snapshots below the highest index that it has for the cluster id.
         let highest = if keeps_id { Candidates::of(repository, partition, None).await?.highest() } else { 0 };
         let row = AppliedRow { cut: newest_cut, log_time, ..AppliedRow::default() };
-        let row = applied::skip_lost_versions(row, order.nonce);
+        let row = applied::skip_lost_versions(row, options.nonce);
         let start = LogPosition { index: highest.max(1), term: row.term };
         applied::write(&**store, partition, &applied::alone(row, start))?;
         log.push(applied::log(partition, start));
@@ -202,9 +202,9 @@ pub(crate) async fn fill_from(
     }
     let tables = OfflineTables::open(store, split.restored, level, Millis(log_time))?;
     let replayed_until = replayed.as_ref().map(|replayed| replayed.until);
-    let erasures = erasures::repeat(repository, order, &loaded, replayed_until, &tables).await?;
+    let erasures = erasures::repeat(repository, options, &loaded, replayed_until, &tables).await?;
     let cut = loaded.first().map(|one| one.manifest.meta.cut).filter(|cut| *cut > 0);
-    let wants_log = replayed.is_none() && order.as_of.is_none() && order.replay.log != LogUse::Ignore;
+    let wants_log = replayed.is_none() && options.as_of.is_none() && options.replay.log != LogUse::Ignore;
     let founded_at = loaded.iter().map(|one| one.manifest.meta.founded_at).max().filter(|_| wants_log);
     let mut partitions = Vec::from_iter(loaded.iter().map(Restored::from));
     if let Some(founded_at) = founded_at {
@@ -214,10 +214,10 @@ pub(crate) async fn fill_from(
         cut: cut.filter(|cut| loaded.iter().all(|one| one.manifest.meta.cut == *cut)),
         has_doubtful_date,
         from: repository.cluster().cluster_id.clone(),
-        cluster_id: order.cluster_id.clone(),
+        cluster_id: options.cluster_id.clone(),
         partitions,
         partition_count: split.restored,
-        left_out: order.without.iter().copied().collect(),
+        left_out: options.without.iter().copied().collect(),
         gaps,
         transactions: risks,
         settings: carried.settings,
@@ -250,17 +250,17 @@ async fn compare_with_log(
 /// Loads the newest snapshots that belong together.
 async fn load_all(
     repository: &Repository,
-    order: &FillOrder,
+    options: &FillOptions,
     cuts: StoredCuts,
     split: PartitionSplit,
     store: &Arc<dyn StateStore>,
 ) -> Result<Vec<LoadedPartition>, RestoreError> {
     let StoredCuts { whole, mut passed, .. } = cuts;
-    let choice = SnapshotFilter { as_of: order.as_of, cut: None, features: order.features };
-    let mut partitions = order.partitions(repository.cluster().partitions)?;
-    for cut in whole.into_iter().filter(|_| !order.newest_of_each) {
+    let choice = SnapshotFilter { as_of: options.as_of, cut: None, features: options.features };
+    let mut partitions = options.partitions(repository.cluster().partitions)?;
+    for cut in whole.into_iter().filter(|_| !options.newest_of_each) {
         let of_cut = SnapshotFilter { cut: Some(cut), ..choice };
-        match load_each(repository, order, &partitions, of_cut, split, store).await {
+        match load_each(repository, options, &partitions, of_cut, split, store).await {
             Ok(loaded) => return Ok(with_passed(loaded, passed)),
             // The previous cut may be sound.
             Err(RestoreError::NothingSound { partition, passed: damaged, .. }) => {
@@ -275,12 +275,12 @@ async fn load_all(
             blocking(move || split.unload(&*store, partition)).await?;
         }
     }
-    Ok(with_passed(load_each(repository, order, &partitions, choice, split, store).await?, passed))
+    Ok(with_passed(load_each(repository, options, &partitions, choice, split, store).await?, passed))
 }
 
 async fn load_each(
     repository: &Repository,
-    order: &FillOrder,
+    options: &FillOptions,
     partitions: &[PartitionId],
     choice: SnapshotFilter,
     split: PartitionSplit,
@@ -288,7 +288,7 @@ async fn load_each(
 ) -> Result<Vec<LoadedPartition>, RestoreError> {
     let mut loaded = Vec::new();
     for partition in partitions.iter().copied() {
-        loaded.push(load(repository, partition, choice, split, store, &order.spool_folder).await?);
+        loaded.push(load(repository, partition, choice, split, store, &options.spool_folder).await?);
     }
     loaded.sort_by_key(|one| one.id.partition);
     Ok(loaded)

@@ -23,16 +23,16 @@ use crate::moment::Moment;
 use crate::repository::next_timeline;
 use crate::split::PartitionSplit;
 use crate::staging::mark_as_copy;
-use crate::{FillOrder, ReplayOptions, RestoreError, error};
+use crate::{FillOptions, ReplayOptions, RestoreError, error};
 
 /// The parameters of a restore.
 #[derive(Clone, Debug)]
-pub struct RestoreOrder {
+pub struct RestoreOptions {
     /// An empty or missing folder.
     pub data: PathBuf,
-    /// As [`FillOrder::as_of`].
+    /// As [`FillOptions::as_of`].
     pub as_of: Option<Millis>,
-    /// As [`FillOrder::newest_of_each`].
+    /// As [`FillOptions::newest_of_each`].
     pub newest_of_each: bool,
     /// The new cluster's id. Reuse the old id only if the old cluster will never run again. An id with
     /// [`COPY_ID_PREFIX`](abide_model::hold::COPY_ID_PREFIX) makes the cluster a copy for tests.
@@ -41,11 +41,11 @@ pub struct RestoreOrder {
     pub store_uuid: String,
     /// This build's feature level.
     pub features: u32,
-    /// As [`FillOrder::without`].
+    /// As [`FillOptions::without`].
     pub without: BTreeSet<PartitionId>,
-    /// As [`FillOrder::without_deployments`].
+    /// As [`FillOptions::without_deployments`].
     pub without_deployments: bool,
-    /// As [`FillOrder::partition_count`].
+    /// As [`FillOptions::partition_count`].
     pub partition_count: Option<u32>,
     pub replay: ReplayOptions,
 }
@@ -57,10 +57,10 @@ pub struct RestoreOrder {
 /// ([`crate::exchange`]). The settings, deployments, tokens and audit log of the meta group are restored.
 ///
 /// # Errors
-/// [`RestoreError::NotEmpty`] and the errors of an invalid order before anything is written.
+/// [`RestoreError::NotEmpty`] and the errors of invalid options before anything is written.
 /// After any other error, the restore removes its files.
-pub async fn restore(repository: &Repository, order: &RestoreOrder) -> Result<Report, RestoreError> {
-    build(repository, order).await?.complete(order)
+pub async fn restore(repository: &Repository, options: &RestoreOptions) -> Result<Report, RestoreError> {
+    build(repository, options).await?.complete(options)
 }
 
 /// A restored folder on which no node can start yet.
@@ -72,45 +72,46 @@ pub(crate) struct UnfinishedFolder {
 }
 
 impl UnfinishedFolder {
-    pub(crate) fn complete(self, order: &RestoreOrder) -> Result<Report, RestoreError> {
-        DataDir::complete(&order.data, &identity(order, self.report.partition_count), self.level)?;
+    pub(crate) fn complete(self, options: &RestoreOptions) -> Result<Report, RestoreError> {
+        DataDir::complete(&options.data, &identity(options, self.report.partition_count), self.level)?;
         Ok(self.report)
     }
 }
 
-pub(crate) async fn build(repository: &Repository, order: &RestoreOrder) -> Result<UnfinishedFolder, RestoreError> {
-    let RestoreOrder { as_of, newest_of_each, features, cluster_id, without, without_deployments, .. } = order.clone();
-    let nonce = RandomState::new().hash_one(&order.store_uuid);
-    let order_of_rows = FillOrder {
+pub(crate) async fn build(repository: &Repository, options: &RestoreOptions) -> Result<UnfinishedFolder, RestoreError> {
+    let RestoreOptions { as_of, newest_of_each, features, cluster_id, without, without_deployments, .. } =
+        options.clone();
+    let nonce = RandomState::new().hash_one(&options.store_uuid);
+    let order_of_rows = FillOptions {
         as_of,
         newest_of_each,
         cluster_id,
         features,
         without,
-        without_deployments: without_deployments || is_copy_id(&order.cluster_id),
-        partition_count: order.partition_count,
-        spool_folder: DataDir::replay_dir(&order.data),
+        without_deployments: without_deployments || is_copy_id(&options.cluster_id),
+        partition_count: options.partition_count,
+        spool_folder: DataDir::replay_dir(&options.data),
         nonce,
-        replay: order.replay.clone(),
+        replay: options.replay.clone(),
     };
     let partitions = order_of_rows.partitions(repository.cluster().partitions)?;
     PartitionSplit::of(repository, &order_of_rows)?;
     if let Some(as_of) = as_of {
         check_reach(repository, &partitions, as_of).await?;
     }
-    check_undone(repository, &order.replay.undone_erasures).await?;
-    let timeline = next_timeline(repository, order).await?;
-    let files = RestoreFiles::begin(&order.data)?;
+    check_undone(repository, &options.replay.undone_erasures).await?;
+    let timeline = next_timeline(repository, options).await?;
+    let files = RestoreFiles::begin(&options.data)?;
     let moment = Moment::reach(repository, &order_of_rows).await?;
-    DataDir::write_restore_note(&order.data, &timeline.to_stored())?;
-    let store = Arc::new(FjallState::open(&order.data.join("state"), FjallStateSettings::default())?);
+    DataDir::write_restore_note(&options.data, &timeline.to_stored())?;
+    let store = Arc::new(FjallState::open(&options.data.join("state"), FjallStateSettings::default())?);
     let mut filled = fill_from(repository, &order_of_rows, moment, store.clone()).await?;
-    if is_copy_id(&order.cluster_id) {
+    if is_copy_id(&options.cluster_id) {
         mark_as_copy(&(store.clone() as _), &mut filled)?;
     }
     let Filled { log: writes, report, level } = filled;
     remove(&order_of_rows.spool_folder);
-    let data = order.data.clone();
+    let data = options.data.clone();
     // Sync the tables first: a log without its tables would be refused, while tables without a log belong to no
     // replica.
     blocking(move || {
@@ -166,13 +167,13 @@ fn remove(folder: &Path) {
     }
 }
 
-fn identity(order: &RestoreOrder, partitions: u32) -> Expected {
+fn identity(options: &RestoreOptions, partitions: u32) -> Expected {
     Expected {
         cluster: None,
         node: None,
         partitions,
-        cluster_id_if_new: order.cluster_id.clone(),
+        cluster_id_if_new: options.cluster_id.clone(),
         node_id_if_new: 1,
-        store_uuid_if_new: order.store_uuid.clone(),
+        store_uuid_if_new: options.store_uuid.clone(),
     }
 }

@@ -18,7 +18,7 @@ use crate::candidates::Candidates;
 use crate::load::blocking;
 use crate::moment::Moment;
 use crate::replay::LogHole;
-use crate::{AccessRestriction, FillOrder, PassedOver, RestoreError, access, applied, error};
+use crate::{AccessRestriction, FillOptions, PassedOver, RestoreError, access, applied, error};
 
 /// The restored rows count as the first entry of the meta log.
 pub(crate) const START: LogPosition = LogPosition { index: 1, term: 1 };
@@ -31,7 +31,7 @@ enum TableDecision {
 
 /// The decision for each table of the meta group, by its tag. A test fails for a table that is missing here.
 const TABLES: &[(u8, TableDecision)] = &[
-    // The founding order of the new cluster writes these three.
+    // The founding command of the new cluster writes these three.
     (Cluster::TAG, TableDecision::Drop),
     (Nodes::TAG, TableDecision::Drop),
     (Placements::TAG, TableDecision::Drop),
@@ -56,7 +56,7 @@ pub struct SavedDeployment {
     pub uri: String,
     /// The JSON manifest, which names the services.
     pub manifest: Bytes,
-    /// `false` after [`FillOrder::without_deployments`].
+    /// `false` after [`FillOptions::without_deployments`].
     pub is_restored: bool,
 }
 
@@ -78,23 +78,23 @@ pub(crate) struct RestoredMeta {
 /// indexes, because the store refuses older snapshots.
 pub(crate) async fn carry_over(
     repository: &Repository,
-    order: &FillOrder,
+    options: &FillOptions,
     replayed: Option<SavedMeta>,
     keeps_id: bool,
     store: &Arc<dyn StateStore>,
 ) -> Result<RestoredMeta, RestoreError> {
     let start = if keeps_id { start_after_snapshots(repository).await? } else { START };
-    let mut past = match (replayed, order.as_of) {
+    let mut past = match (replayed, options.as_of) {
         (Some(replayed), _) => replayed,
         (None, Some(as_of)) => first_sound(repository, Some(repository.cuts().await?.meta_time(as_of))).await?,
         (None, None) => first_sound(repository, None).await?,
     };
-    let newest = newest(repository, order).await?;
+    let newest = newest(repository, options).await?;
     let damage = past.hole.as_ref().map(ToString::to_string).or_else(|| newest.damage());
     if past.created_at.is_none() {
         past = SavedMeta { passed: past.passed, ..newest.clone() };
     }
-    let later = access::restrict(repository, order, &mut past, &newest).await?;
+    let later = access::restrict(repository, options, &mut past, &newest).await?;
     let restrictions = later.restrictions;
     let damage = damage.or(later.damage);
     let SavedMeta { mut rows, created_at, passed, .. } = past;
@@ -104,8 +104,8 @@ pub(crate) async fn carry_over(
         *value = without_session_key(key, value.clone()).map_err(error::rows(PartitionId::META))?;
     }
     let settings = rows.iter().filter(|(key, _)| is_in::<Settings>(key)).count();
-    let deployments = deployments(&rows, order).map_err(error::rows(PartitionId::META))?;
-    if order.without_deployments {
+    let deployments = deployments(&rows, options).map_err(error::rows(PartitionId::META))?;
+    if options.without_deployments {
         rows.retain(|(key, _)| !is_in::<Deployments>(key));
     }
     let mut carried =
@@ -162,9 +162,9 @@ async fn first_sound(repository: &Repository, as_of: Option<Millis>) -> Result<S
 }
 
 /// Returns the latest state of the meta group that the store has.
-pub(crate) async fn newest(repository: &Repository, order: &FillOrder) -> Result<SavedMeta, RestoreError> {
+pub(crate) async fn newest(repository: &Repository, options: &FillOptions) -> Result<SavedMeta, RestoreError> {
     let saved = first_sound(repository, None).await?;
-    let replayed = match Moment::newest_meta(repository, order).await {
+    let replayed = match Moment::newest_meta(repository, options).await {
         // A restore from snapshots must work beside a log that this build cannot read.
         Err(error) if error.is_unreadable_backup() => {
             let after = saved.created_at.unwrap_or_default();
@@ -195,7 +195,7 @@ pub(crate) fn is_in<T: Table>(key: &[u8]) -> bool {
     key.first() == Some(&T::TAG)
 }
 
-fn deployments(rows: &[(Bytes, Bytes)], order: &FillOrder) -> Result<Vec<SavedDeployment>, ReadError> {
+fn deployments(rows: &[(Bytes, Bytes)], options: &FillOptions) -> Result<Vec<SavedDeployment>, ReadError> {
     let mut found = Vec::new();
     for (key, value) in rows.iter().filter(|(key, _)| is_in::<Deployments>(key)) {
         let row = Deployments::decode_value(value)?;
@@ -203,7 +203,7 @@ fn deployments(rows: &[(Bytes, Bytes)], order: &FillOrder) -> Result<Vec<SavedDe
             id: Deployments::decode_key(key)?,
             uri: row.uri,
             manifest: row.manifest,
-            is_restored: !order.without_deployments,
+            is_restored: !options.without_deployments,
         });
     }
     Ok(found)

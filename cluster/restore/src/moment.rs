@@ -10,9 +10,9 @@ use futures_util::stream;
 use crate::candidates::Candidates;
 use crate::load::{LoadedPartition, load_rows_of};
 use crate::meta::SavedMeta;
-use crate::replay::{LogHole, Replay, ReplayOrder, ReplayedGroup};
+use crate::replay::{LogHole, LogReplayOptions, Replay, ReplayedGroup};
 use crate::split::PartitionSplit;
-use crate::{FillOrder, LogUse, RestoreError};
+use crate::{FillOptions, LogUse, RestoreError};
 
 /// Bytes of rows that move to the new store at once.
 const PAGE_BYTES: usize = 2 << 20;
@@ -37,25 +37,25 @@ pub(crate) struct Moment {
 }
 
 impl Moment {
-    /// Returns `None` if no log follows the cut that the order selects.
-    pub(crate) async fn reach(repository: &Repository, order: &FillOrder) -> Result<Option<Self>, RestoreError> {
-        if order.newest_of_each || order.replay.log == LogUse::Ignore {
+    /// Returns `None` if no log follows the cut that the options select.
+    pub(crate) async fn reach(repository: &Repository, options: &FillOptions) -> Result<Option<Self>, RestoreError> {
+        if options.newest_of_each || options.replay.log == LogUse::Ignore {
             return Ok(None);
         }
-        let mut groups = order.partitions(repository.cluster().partitions)?;
+        let mut groups = options.partitions(repository.cluster().partitions)?;
         groups.push(PartitionId::META);
-        let wanted = order.as_of.unwrap_or(LATEST);
-        let Some(mut replay) = open(repository, order, &groups, wanted).await? else { return Ok(None) };
+        let wanted = options.as_of.unwrap_or(LATEST);
+        let Some(mut replay) = open(repository, options, &groups, wanted).await? else { return Ok(None) };
         let hole = match replay.hole() {
             Some(hole) => Some(hole.clone()),
             None => missing_end(repository, &replay, groups[0], wanted).await?,
         };
-        if let (Some(as_of), Some(hole)) = (order.as_of, &hole) {
+        if let (Some(as_of), Some(hole)) = (options.as_of, &hole) {
             let next = repository.cuts().await?.next_time(as_of);
             return Err(RestoreError::Hole { as_of, hole: hole.clone(), next });
         }
         let complete_at = wanted.min(replay.reach());
-        let until = if order.replay.log == LogUse::Everything { wanted } else { complete_at };
+        let until = if options.replay.log == LogUse::Everything { wanted } else { complete_at };
         replay.advance(until, &mut ())?;
         let furthest = groups.iter().filter_map(|partition| replay.reach_of(*partition)).max();
         let furthest = furthest.map(|time| time.min(wanted));
@@ -73,9 +73,9 @@ impl Moment {
     /// Returns the meta group at the end of the log, or `None` without a log.
     pub(crate) async fn newest_meta(
         repository: &Repository,
-        order: &FillOrder,
+        options: &FillOptions,
     ) -> Result<Option<SavedMeta>, RestoreError> {
-        let Some(mut replay) = open(repository, order, &[PartitionId::META], LATEST).await? else { return Ok(None) };
+        let Some(mut replay) = open(repository, options, &[PartitionId::META], LATEST).await? else { return Ok(None) };
         replay.advance(LATEST, &mut ())?;
         Ok(Some(meta_of(&mut replay, LATEST)?))
     }
@@ -89,7 +89,7 @@ impl Moment {
     pub(crate) async fn load(
         &mut self,
         repository: &Repository,
-        order: &FillOrder,
+        options: &FillOptions,
         split: PartitionSplit,
         store: &Arc<dyn StateStore>,
     ) -> Result<Vec<LoadedPartition>, RestoreError> {
@@ -107,8 +107,8 @@ impl Moment {
             };
             store.set_level(manifest.meta.features);
             let pages = stream::iter(pages(group)?.map(|page| Ok(page?.into_iter())));
-            let rows = load_rows_of(pages, &manifest, split, store, &order.spool_folder).await?;
-            let mut candidates = Candidates::of(repository, *partition, order.as_of).await?;
+            let rows = load_rows_of(pages, &manifest, split, store, &options.spool_folder).await?;
+            let mut candidates = Candidates::of(repository, *partition, options.as_of).await?;
             let highest = candidates.highest();
             let mut of_other_cuts = Vec::new();
             while let Some((id, later)) = candidates.next().await?.filter(|(id, _)| id.index > manifest.meta.index) {
@@ -157,7 +157,7 @@ async fn missing_end(
 /// Returns `None` if the cut has no log, or if no cut is sound. A restore from snapshots alone then has more choices.
 async fn open(
     repository: &Repository,
-    order: &FillOrder,
+    options: &FillOptions,
     partitions: &[PartitionId],
     time: Millis,
 ) -> Result<Option<Replay>, RestoreError> {
@@ -166,8 +166,8 @@ async fn open(
     if !cut.is_logged(&repository.gaps(cut.founded_at).await?) {
         return Ok(None);
     }
-    let order = ReplayOrder { partitions, from: time, until: time, folder: &order.spool_folder };
-    match Replay::open(repository, order, &mut ()).await {
+    let options = LogReplayOptions { partitions, from: time, until: time, folder: &options.spool_folder };
+    match Replay::open(repository, options, &mut ()).await {
         Err(RestoreError::NoCut { .. }) => Ok(None),
         opened => opened.map(Some),
     }

@@ -35,7 +35,7 @@ const ENTRIES_PER_REPORT: u64 = 256;
 
 /// The partitions and the period of a replay.
 #[derive(Clone, Copy, Debug)]
-pub struct ReplayOrder<'a> {
+pub struct LogReplayOptions<'a> {
     /// It may include the meta group. Messages from other partitions are applied without waiting.
     pub partitions: &'a [PartitionId],
     /// The replay begins at the newest sound cut that was taken by this time.
@@ -97,11 +97,11 @@ impl Replay {
     /// [`RestoreError::NoCut`] if no sound cut is old enough, or any error of the store or the folder.
     pub async fn open(
         repository: &Repository,
-        order: ReplayOrder<'_>,
+        options: LogReplayOptions<'_>,
         observer: &mut dyn ReplayObserver,
     ) -> Result<Self, RestoreError> {
-        let base = base::load(repository, order, observer).await?;
-        let spool = LogSpool::download(repository, &base, order, observer).await?;
+        let base = base::load(repository, options, observer).await?;
+        let spool = LogSpool::download(repository, &base, options, observer).await?;
         let base::LoadedCut { cut, groups, passed, scratch } = base;
         Ok(Self { groups, spool, cut, passed, applied_entries: 0, _scratch: scratch })
     }
@@ -118,7 +118,7 @@ impl Replay {
     }
 
     /// Returns the time through which the download has every acknowledged change of the partitions. It is earlier than
-    /// [`ReplayOrder::until`] if the log ends before, or has a [hole](Self::hole).
+    /// [`LogReplayOptions::until`] if the log ends before, or has a [hole](Self::hole).
     #[must_use]
     pub fn reach(&self) -> Millis {
         self.spool.reach().unwrap_or(self.cut.created_at)

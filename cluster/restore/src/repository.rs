@@ -9,7 +9,7 @@ use abide_snapshot::{ObjectStore, Repository, SnapshotError, Timeline};
 use futures_util::future::BoxFuture;
 
 use crate::candidates::Candidates;
-use crate::{RestoreError, RestoreOrder};
+use crate::{RestoreError, RestoreOptions};
 
 /// Most clusters that a node names in its log and status.
 const CLUSTERS_NAMED_MAX: usize = 5;
@@ -168,18 +168,18 @@ pub(crate) async fn restored_at(repository: &Repository, founded_at: u64) -> Res
 const RESTORE_TIMES_MAX: usize = 256;
 
 /// Returns the timeline that a restore of `source` begins.
-pub(crate) async fn next_timeline(source: &Repository, order: &RestoreOrder) -> Result<Timeline, RestoreError> {
+pub(crate) async fn next_timeline(source: &Repository, options: &RestoreOptions) -> Result<Timeline, RestoreError> {
     let last = source.timeline().await?.unwrap_or_default();
-    let mut next = Timeline { owner: order.store_uuid.clone(), number: last.number + 1, ..last };
-    next.restored_at.extend(Some(order.replay.began_at.0).filter(|time| *time > 0));
+    let mut next = Timeline { owner: options.store_uuid.clone(), number: last.number + 1, ..last };
+    next.restored_at.extend(Some(options.replay.began_at.0).filter(|time| *time > 0));
     next.restored_at.drain(..next.restored_at.len().saturating_sub(RESTORE_TIMES_MAX));
-    if order.cluster_id != source.cluster().cluster_id {
+    if options.cluster_id != source.cluster().cluster_id {
         if next.origin.is_empty() {
             next.origin.clone_from(&source.cluster().cluster_id);
         }
         next.parent.clone_from(&source.cluster().cluster_id);
         next.parent_saved_at = last_saved(source).await?.unwrap_or_default().0;
-        next.lacks_deployments = order.without_deployments;
+        next.lacks_deployments = options.without_deployments;
     }
     Ok(next)
 }

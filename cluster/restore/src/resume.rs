@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use crate::candidates::Candidates;
 use crate::repository::{describe_some, unreplaced};
-use crate::{ReplayOptions, Report, RestoreError, RestoreOrder, Restored, error, folder, meta};
+use crate::{ReplayOptions, Report, RestoreError, RestoreOptions, Restored, error, folder, meta};
 
 /// Longest time between two heartbeats.
 pub const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -39,7 +39,7 @@ pub fn resume<'a>(
 ) -> LocalBoxFuture<'a, Result<Option<Report>, RestoreError>> {
     Box::pin(async move {
         let Some(repository) = current_cluster(store).await? else { return Ok(None) };
-        let order = RestoreOrder {
+        let options = RestoreOptions {
             data: data.to_path_buf(),
             as_of: None,
             newest_of_each: false,
@@ -51,7 +51,7 @@ pub fn resume<'a>(
             partition_count: None,
             replay,
         };
-        take_over(&repository, &order).await.map(Some)
+        take_over(&repository, &options).await.map(Some)
     })
 }
 
@@ -75,8 +75,8 @@ async fn current_cluster(store: Arc<dyn ObjectStore>) -> Result<Option<Repositor
     }
 }
 
-async fn take_over(repository: &Repository, order: &RestoreOrder) -> Result<Report, RestoreError> {
-    let refuse = |reason| Err(RestoreError::NeedsOperator { cluster: order.cluster_id.clone(), reason });
+async fn take_over(repository: &Repository, options: &RestoreOptions) -> Result<Report, RestoreError> {
+    let refuse = |reason| Err(RestoreError::NeedsOperator { cluster: options.cluster_id.clone(), reason });
     match member_count(repository).await? {
         None => return refuse("its settings and tokens were never saved"),
         // They would trust the restored node, which has forgotten its votes.
@@ -90,7 +90,7 @@ async fn take_over(repository: &Repository, order: &RestoreOrder) -> Result<Repo
         return refuse(STILL_RUNNING);
     }
     let before = newest_snapshots(repository).await?;
-    let folder = folder::build(repository, order).await?;
+    let folder = folder::build(repository, options).await?;
     let report = &folder.report;
     let fell_back = |restored: &Restored| restored.passed.iter().any(|passed| passed.id.index > restored.id.index);
     if report.partitions.iter().any(fell_back) || !report.passed.is_empty() {
@@ -119,8 +119,8 @@ async fn take_over(repository: &Repository, order: &RestoreOrder) -> Result<Repo
         return refuse(STILL_RUNNING);
     }
     repository.claim(&folder.timeline).await?;
-    repository.check_disk(&order.store_uuid).await?;
-    folder.complete(order)
+    repository.check_disk(&options.store_uuid).await?;
+    folder.complete(options)
 }
 
 /// Returns whether the restore has ignored a log because the mark of its start is missing.

@@ -19,7 +19,7 @@ use abide_snapshot::Repository;
 use abide_storage::{Overlay, StateStore, StorageError, drop_rows};
 
 use self::spool::RowSpool;
-use crate::{FillOrder, RestoreError, applied};
+use crate::{FillOptions, RestoreError, applied};
 
 /// A parent's id is also that of some child, so its rows need another generation.
 const SCRATCH_GENERATION: u8 = 1;
@@ -36,18 +36,18 @@ pub(crate) struct PartitionSplit {
 }
 
 impl PartitionSplit {
-    pub(crate) fn of(repository: &Repository, order: &FillOrder) -> Result<Self, RestoreError> {
+    pub(crate) fn of(repository: &Repository, options: &FillOptions) -> Result<Self, RestoreError> {
         let saved = repository.cluster().partitions;
-        let restored = order.partition_count.unwrap_or(saved);
+        let restored = options.partition_count.unwrap_or(saved);
         if !(saved..=PARTITIONS_MAX).contains(&restored) || !restored.is_multiple_of(saved) {
             return Err(RestoreError::InvalidPartitionCount { saved, wanted: restored });
         }
-        let split = Self { saved, restored, letter_shift: applied::numbers_skipped(order.nonce) };
+        let split = Self { saved, restored, letter_shift: applied::numbers_skipped(options.nonce) };
         // The store records one number of partitions for each cluster id.
-        if split.divides() && order.cluster_id == repository.cluster().cluster_id {
+        if split.divides() && options.cluster_id == repository.cluster().cluster_id {
             return Err(RestoreError::SplitConflict { flag: "--keep-cluster-id" });
         }
-        if split.divides() && !order.without.is_empty() {
+        if split.divides() && !options.without.is_empty() {
             return Err(RestoreError::SplitConflict { flag: "--without-partition" });
         }
         Ok(split)

@@ -6,7 +6,7 @@ use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::{CutIndex, LATEST, LogRange, Repository, SnapshotError};
 
 use crate::RestoreError;
-use crate::replay::{Replay, ReplayOrder};
+use crate::replay::{LogReplayOptions, Replay};
 
 /// A part of a range that is sound throughout, or has one fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,8 +48,8 @@ pub async fn verify(
         let until = cut_at.unwrap_or(range.until).max(from);
         // The listed end ignores the damaged segments after it.
         let read_until = if cut_at.is_none() && range.is_open { LATEST } else { until };
-        let order = ReplayOrder { partitions: &partitions, from: start, until: read_until, folder };
-        let fault = match first_fault(repository, order, until).await {
+        let options = LogReplayOptions { partitions: &partitions, from: start, until: read_until, folder };
+        let fault = match first_fault(repository, options, until).await {
             Err(error @ (RestoreError::Diverged { .. } | RestoreError::NoCut { .. })) => {
                 Some(ReplayFault { after: from, reason: error.to_string() })
             }
@@ -77,18 +77,19 @@ fn push(periods: &mut Vec<CheckedPeriod>, next: CheckedPeriod) {
 /// The log must reach `end`.
 async fn first_fault(
     repository: &Repository,
-    order: ReplayOrder<'_>,
+    options: LogReplayOptions<'_>,
     end: Millis,
 ) -> Result<Option<ReplayFault>, RestoreError> {
-    let mut replay = Replay::open(repository, order, &mut ()).await?;
+    let mut replay = Replay::open(repository, options, &mut ()).await?;
     replay.advance(LATEST, &mut ())?;
     let damaged = replay.passed().first().map(|passed| format!("{}: {}", passed.id, passed.reason));
     let absent = replay.tables(PartitionId::META).is_none().then(|| "meta has no snapshot".to_owned());
     if let Some(reason) = damaged.or(absent) {
         return Ok(Some(ReplayFault { after: Millis(0), reason }));
     }
-    let hole = order.partitions.iter().filter_map(|partition| replay.hole_of(*partition)).min_by_key(|hole| hole.after);
+    let hole =
+        options.partitions.iter().filter_map(|partition| replay.hole_of(*partition)).min_by_key(|hole| hole.after);
     let hole = hole.map(|hole| ReplayFault { after: hole.after, reason: hole.to_string() });
-    let reach = replay.reach().max(order.from);
+    let reach = replay.reach().max(options.from);
     Ok(hole.or_else(|| (reach < end).then(|| ReplayFault { after: reach, reason: format!("the log ends at {reach}") })))
 }

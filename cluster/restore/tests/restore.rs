@@ -19,10 +19,10 @@ use abide_model::collection::{
 use abide_model::command::{
     Access, Body, Command, FieldChange, Form, Invoke, OutboxMessage, Outcome, StateVersion, Target, Turn,
 };
-use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection};
+use abide_model::erasure::{Erasure, ErasureCommand, ErasureId, KeySelection};
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use abide_model::index::claim::{ClaimRow, UniqueValue};
-use abide_model::index::{IndexDefinition, IndexField, IndexOrder, IndexOrigin, ValueKind};
+use abide_model::index::{IndexCommand, IndexDefinition, IndexField, IndexOrigin, ValueKind};
 use abide_model::protocol::{Code, RawMessage};
 use abide_model::table::{
     AccessPolicy, AccessTokens, ActiveErasures, Applied, AppliedRow, Claims, Completions, Direction, Duplicates, Empty,
@@ -32,7 +32,7 @@ use abide_model::table::{
 use abide_model::transaction::PreparedRow;
 use abide_model::view::View as _;
 use abide_partition::{Input, Output, Partition, PartitionSettings};
-use abide_restore::{CopyOrder, Gap, RestoreOrder, copy, open_cluster, restore};
+use abide_restore::{CopyOptions, Gap, RestoreOptions, copy, open_cluster, restore};
 use abide_snapshot::{MemoryStore, ObjectStore, Repository, SnapshotId, SnapshotKind, SnapshotMeta};
 use abide_storage::{
     DataDir, EntryKind, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, HardState, LogBatch, LogEntry,
@@ -111,8 +111,8 @@ async fn repository() -> Repository {
     Repository::open_or_create(store, "old", 2).await.unwrap()
 }
 
-fn order(data: &Path) -> RestoreOrder {
-    RestoreOrder {
+fn options(data: &Path) -> RestoreOptions {
+    RestoreOptions {
         data: data.to_path_buf(),
         as_of: None,
         newest_of_each: false,
@@ -166,7 +166,7 @@ async fn loss_after_the_copy_of_a_survivor_begins_at_its_log_time() {
             repository.create(snapshot_meta(id, 70, cut, codec::features()), rows.into_iter()).await.unwrap();
         }
         let folder = tempfile::tempdir().unwrap();
-        let report = restore(&repository, &order(folder.path())).await.unwrap();
+        let report = restore(&repository, &options(folder.path())).await.unwrap();
         assert_eq!(report.span(), (expected, expected));
         assert_eq!(report.meta_created_at, Some(expected));
     }
@@ -182,7 +182,7 @@ async fn restored_folder_belongs_to_founding_node() {
         row::<Settings>(&"snapshot_keep".to_owned(), &SettingRow { value: "7".into(), ..SettingRow::default() });
     save(&repository, PartitionId::META, 30, codec::features(), vec![setting]).await;
     let data = folder.path().join("data");
-    let report = restore(&repository, &order(&data)).await.unwrap();
+    let report = restore(&repository, &options(&data)).await.unwrap();
     assert_eq!((report.from.as_str(), report.settings, report.gaps.len()), ("old", 1, 0));
     let identity = DataDir::peek_identity(&data).unwrap().unwrap();
     assert_eq!((identity.cluster_id.as_str(), identity.node_id, identity.partitions), ("new", 1, 2));
@@ -196,7 +196,7 @@ async fn restored_folder_belongs_to_founding_node() {
     assert_eq!(setting.unwrap().value, "7");
     drop(found);
     // A restore never overwrites a node's folder.
-    assert_eq!(restore(&repository, &order(&data)).await.unwrap_err().code(), "RS001");
+    assert_eq!(restore(&repository, &options(&data)).await.unwrap_err().code(), "RS001");
 }
 
 #[tokio::test]
@@ -222,8 +222,8 @@ async fn restore_as_of_omits_tokens_that_were_revoked_or_created_later() {
     let earlier = vec![token("kept", 1), token("revoked", 2), token("replaced", 3)];
     save(&repository, PartitionId::META, 30, codec::features(), earlier).await;
     save(&repository, PartitionId::META, 40, codec::features(), vec![token("kept", 1), token("replaced", 4)]).await;
-    let order = RestoreOrder { as_of: Some(Millis(35_000)), ..order(folder.path()) };
-    assert_eq!(restore(&repository, &order).await.unwrap().tokens, ["kept"]);
+    let options = RestoreOptions { as_of: Some(Millis(35_000)), ..options(folder.path()) };
+    assert_eq!(restore(&repository, &options).await.unwrap().tokens, ["kept"]);
     let found = Found::open(folder.path());
     assert_eq!(found.view(PartitionId::META).get::<AccessTokens>(&"revoked".to_owned()).unwrap(), None);
 }
@@ -246,7 +246,7 @@ async fn mismatched_sequences_are_reconciled() {
         vec![sequences(Direction::Taken, P0, 2), sequences(Direction::Sent, P0, 5)],
     )
     .await;
-    let report = restore(&repository, &order(folder.path())).await.unwrap();
+    let report = restore(&repository, &options(folder.path())).await.unwrap();
     let gaps = [Gap { from: P0, to: P1, lost: 3, unknown: 0 }, Gap { from: P1, to: P0, lost: 0, unknown: 3 }];
     assert_eq!(report.gaps, gaps);
     let found = Found::open(folder.path());
@@ -263,16 +263,16 @@ async fn restore_as_of_selects_snapshots_or_fails() {
         save(&repository, P0, index, codec::features(), vec![]).await;
     }
     let first = folder.path().join("first");
-    let error = restore(&repository, &order(&first)).await.unwrap_err();
+    let error = restore(&repository, &options(&first)).await.unwrap_err();
     assert_eq!(error.code(), "RS002", "{error}");
     assert!(error.to_string().contains("p1"), "{error}");
     assert!(!first.exists());
     save(&repository, P1, 55, codec::features(), vec![]).await;
     let as_of = Some(Millis(55_000));
     let second = folder.path().join("second");
-    let report = restore(&repository, &RestoreOrder { as_of, ..order(&second) }).await.unwrap();
+    let report = restore(&repository, &RestoreOptions { as_of, ..options(&second) }).await.unwrap();
     assert_eq!(report.partitions.iter().map(|restored| restored.id.index).collect::<Vec<_>>(), [50, 55]);
-    let too_early = RestoreOrder { as_of: Some(Millis(1)), ..order(&folder.path().join("third")) };
+    let too_early = RestoreOptions { as_of: Some(Millis(1)), ..options(&folder.path().join("third")) };
     let error = restore(&repository, &too_early).await.unwrap_err();
     assert_eq!(error.code(), "RS002");
     assert!(error.to_string().ends_with("can restore 1970-01-01T00:00:55Z") && !too_early.data.exists(), "{error}");
@@ -290,9 +290,9 @@ async fn copy_of_an_older_folder_has_its_level() {
     for id in [P0, P1] {
         save(&repository, id, 70, 12, vec![]).await;
     }
-    restore(&repository, &order(folder.path())).await.unwrap();
-    let order = CopyOrder { data: folder.path().into(), allow_incomplete: false, now: Millis(1) };
-    let copied = copy(Arc::new(MemoryStore::default()), &order).await.unwrap();
+    restore(&repository, &options(folder.path())).await.unwrap();
+    let options = CopyOptions { data: folder.path().into(), allow_incomplete: false, now: Millis(1) };
+    let copied = copy(Arc::new(MemoryStore::default()), &options).await.unwrap();
     assert_eq!(copied.snapshots[0].created.manifest.meta.features, 12);
 }
 
@@ -308,8 +308,8 @@ async fn kept_id_starts_above_saved_indexes() {
         row::<Settings>(&"snapshot_keep".to_owned(), &SettingRow { value: "7".into(), ..SettingRow::default() });
     save(&repository, PartitionId::META, 50, codec::features(), vec![setting]).await;
     save(&repository, PartitionId::META, 65, codec::features(), vec![]).await;
-    let order = RestoreOrder { as_of: Some(Millis(55_000)), cluster_id: "old".into(), ..order(folder.path()) };
-    assert_eq!(restore(&repository, &order).await.unwrap().settings, 1);
+    let options = RestoreOptions { as_of: Some(Millis(55_000)), cluster_id: "old".into(), ..options(folder.path()) };
+    assert_eq!(restore(&repository, &options).await.unwrap().settings, 1);
     let mut found = Found::open(folder.path());
     assert_eq!((found.partition(P0).applied_index(), found.partition(P1).applied_index()), (60, 55));
     assert_eq!(found.partition(PartitionId::META).applied_index(), 65, "or none of its snapshots would ever be taken");
@@ -328,17 +328,17 @@ async fn restore_prefers_newest_whole_cut() {
         save_for(&repository, id, index, cut, codec::features(), vec![]).await;
     }
     let indexes = |report: &abide_restore::Report| report.partitions.iter().map(|it| it.id.index).collect::<Vec<_>>();
-    let order = RestoreOrder { cluster_id: "old".into(), ..order(&folder.path().join("a")) };
-    let report = restore(&repository, &order).await.unwrap();
+    let options = RestoreOptions { cluster_id: "old".into(), ..options(&folder.path().join("a")) };
+    let report = restore(&repository, &options).await.unwrap();
     assert_eq!((indexes(&report), report.cut), (vec![50, 55], Some(3)));
-    assert_eq!(Found::open(&order.data).partition(P1).last_cut(), 4, "the next one is 5");
-    let newest = RestoreOrder { newest_of_each: true, data: folder.path().join("c"), ..order.clone() };
+    assert_eq!(Found::open(&options.data).partition(P1).last_cut(), 4, "the next one is 5");
+    let newest = RestoreOptions { newest_of_each: true, data: folder.path().join("c"), ..options.clone() };
     let report = restore(&repository, &newest).await.unwrap();
     assert_eq!((indexes(&report), report.cut), (vec![60, 55], None));
     // As of a time by which only a part of the cut was saved.
-    let order = RestoreOrder { as_of: Some(Millis(52_000)), data: folder.path().join("b"), ..order };
-    assert_eq!(indexes(&restore(&repository, &order).await.unwrap()), [40, 45]);
-    assert_eq!(Found::open(&order.data).partition(P1).last_cut(), 4);
+    let options = RestoreOptions { as_of: Some(Millis(52_000)), data: folder.path().join("b"), ..options };
+    assert_eq!(indexes(&restore(&repository, &options).await.unwrap()), [40, 45]);
+    assert_eq!(Found::open(&options.data).partition(P1).last_cut(), 4);
 }
 
 /// The meta group has snapshots, but no settings.
@@ -349,7 +349,7 @@ async fn kept_id_without_settings_starts_above_saved_indexes() {
     for id in [P0, P1, PartitionId::META] {
         save(&repository, id, 40, codec::features(), vec![]).await;
     }
-    restore(&repository, &RestoreOrder { cluster_id: "old".into(), ..order(folder.path()) }).await.unwrap();
+    restore(&repository, &RestoreOptions { cluster_id: "old".into(), ..options(folder.path()) }).await.unwrap();
     assert_eq!(Found::open(folder.path()).partition(PartitionId::META).applied_index(), 40);
 }
 
@@ -360,7 +360,7 @@ async fn snapshot_from_newer_version_is_refused() {
     save(&repository, P0, 50, codec::features(), vec![]).await;
     save(&repository, P0, 60, codec::features() + 1, vec![]).await;
     save(&repository, P1, 60, codec::features(), vec![]).await;
-    assert_eq!(restore(&repository, &order(folder.path())).await.unwrap_err().code(), "RS004");
+    assert_eq!(restore(&repository, &options(folder.path())).await.unwrap_err().code(), "RS004");
 }
 
 #[tokio::test]
@@ -375,7 +375,7 @@ async fn last_whole_cut_one_partition_fails_to_save_survives_retention() {
     for cut in 1..=30 {
         save_and_collect(P0, cut).await;
     }
-    assert_eq!(restore(&repository, &order(folder.path())).await.unwrap().cut, Some(1));
+    assert_eq!(restore(&repository, &options(folder.path())).await.unwrap().cut, Some(1));
     assert_eq!(repository.cuts().await.unwrap().whole().unwrap().created_at, Millis(10_000));
     assert_eq!(save_and_collect(P1, 31).await, 2);
     assert_eq!(save_and_collect(P0, 31).await, 1, "a new whole cut replaces the old one");
@@ -387,7 +387,8 @@ async fn partition_left_out_starts_empty_with_matching_sequences() {
     let folder = tempfile::tempdir().unwrap();
     let rows = vec![sequences(Direction::Sent, P1, 9), sequences(Direction::Taken, P1, 8)];
     save_for(&repository, P0, 70, 3, codec::features(), rows).await;
-    let without = |ids: &[PartitionId]| RestoreOrder { without: ids.iter().copied().collect(), ..order(folder.path()) };
+    let without =
+        |ids: &[PartitionId]| RestoreOptions { without: ids.iter().copied().collect(), ..options(folder.path()) };
     for invalid in [&[P0, P1][..], &[PartitionId(2)], &[PartitionId::META]] {
         assert_eq!(restore(&repository, &without(invalid)).await.unwrap_err().code(), "RS008");
     }
@@ -405,7 +406,7 @@ async fn restored_folder_has_the_format_of_its_snapshots() {
         let folder = tempfile::tempdir().unwrap();
         save(&repository, P0, 50, 8, vec![]).await;
         save(&repository, P1, 50, level, vec![]).await;
-        restore(&repository, &order(folder.path())).await.unwrap();
+        restore(&repository, &options(folder.path())).await.unwrap();
         assert_eq!(DataDir::peek_identity(folder.path()).unwrap().unwrap().format, format);
     }
 }
@@ -461,7 +462,7 @@ async fn restored_logs_record_their_ends() {
     save(&repository, P0, 70, codec::LEVEL_12.into(), rows).await;
     save(&repository, P1, 70, codec::LEVEL_12.into(), vec![]).await;
 
-    restore(&repository, &order(folder.path())).await.unwrap();
+    restore(&repository, &options(folder.path())).await.unwrap();
     let found = Found::open(folder.path());
     let view = found.view(P0);
     let ends = |id| -> Vec<u64> {
@@ -481,7 +482,7 @@ async fn copy_applies_uncommitted_entries_or_reports_them() {
     for id in [P0, P1] {
         save(&repository, id, 70, codec::features(), vec![]).await;
     }
-    restore(&repository, &order(folder.path())).await.unwrap();
+    restore(&repository, &options(folder.path())).await.unwrap();
     let term = Found::open(folder.path()).log.recover(P0.0).unwrap().start.term;
     let append = |index, data: &'static [u8]| {
         let entries = vec![LogEntry { index, term, kind: EntryKind::Normal, data: data.into() }];
@@ -489,14 +490,14 @@ async fn copy_applies_uncommitted_entries_or_reports_them() {
         Found::open(folder.path()).log.commit(&LogBatch { writes, sync: true }).unwrap();
     };
     let store: Arc<dyn ObjectStore> = Arc::new(MemoryStore::default());
-    let strict = CopyOrder { data: folder.path().into(), allow_incomplete: false, now: Millis(1) };
+    let strict = CopyOptions { data: folder.path().into(), allow_incomplete: false, now: Millis(1) };
     append(71, b"");
     let copied = copy(Arc::clone(&store), &strict).await.unwrap();
     assert_eq!(copied.snapshots.iter().map(|copied| copied.created.id.index).collect::<Vec<_>>(), [71, 70]);
 
     append(72, b"\xFF from a newer build");
     assert_eq!(copy(Arc::clone(&store), &strict).await.unwrap_err().code(), "RS006");
-    let lenient = CopyOrder { allow_incomplete: true, ..strict };
+    let lenient = CopyOptions { allow_incomplete: true, ..strict };
     assert_eq!(copy(store, &lenient).await.unwrap().superseded, [P0], "the tables alone are older than the copy");
     let copied = copy(Arc::new(MemoryStore::default()), &lenient).await.unwrap();
     assert_eq!((copied.snapshots[0].created.id.index, copied.snapshots[0].missing), (70, 2));
@@ -517,7 +518,7 @@ async fn save_survivor(store: &Arc<dyn ObjectStore>, end: LogEnd) -> bool {
     for id in [P0, P1] {
         save(&repository, id, 70, codec::features(), vec![]).await;
     }
-    restore(&repository, &order(folder.path())).await.unwrap();
+    restore(&repository, &options(folder.path())).await.unwrap();
     let entry = |index| LogEntry { index, term: end.term, kind: EntryKind::Normal, data: Bytes::new() };
     let write = LogWrite {
         partition: P0.0,
@@ -526,8 +527,8 @@ async fn save_survivor(store: &Arc<dyn ObjectStore>, end: LogEnd) -> bool {
         ..LogWrite::default()
     };
     Found::open(folder.path()).log.commit(&LogBatch { writes: vec![write], sync: true }).unwrap();
-    let order = CopyOrder { data: folder.path().into(), allow_incomplete: false, now: Millis(1) };
-    !copy(Arc::clone(store), &order).await.unwrap().superseded.contains(&P0)
+    let options = CopyOptions { data: folder.path().into(), allow_incomplete: false, now: Millis(1) };
+    !copy(Arc::clone(store), &options).await.unwrap().superseded.contains(&P0)
 }
 
 /// Returns the term and index of the snapshot of `P0` that a restore would take.
@@ -690,7 +691,7 @@ fn partitions_at(stage: ErasureStage) -> [Partition; 2] {
 fn start_erasure(partitions: &mut [Partition]) {
     let keys = KeySelection::prefix("Customer", "ada");
     let start = Some(Erasure { id: ErasureId::new(NOW, 1).to_bytes(), keys, started_by: Bytes::new() });
-    propose(partitions, P0, Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() })));
+    propose(partitions, P0, Body::Erasure(Box::new(ErasureCommand { start, ..ErasureCommand::default() })));
 }
 
 async fn save_at(repository: &Repository, id: PartitionId, stage: ErasureStage) {
@@ -735,7 +736,7 @@ async fn restore_undoes_a_later_erasure_and_finishes_a_running_one() {
         let folder = tempfile::tempdir().unwrap();
         save_at(&repository, P0, stages[0]).await;
         save_at(&repository, P1, stages[1]).await;
-        let report = restore(&repository, &order(folder.path())).await.unwrap();
+        let report = restore(&repository, &options(folder.path())).await.unwrap();
         assert_eq!(report.erasures.unsupported.is_empty(), lost_messages == 0, "{stages:?}");
         assert_eq!(report.lost(), lost_messages, "{stages:?}");
         let mut found = Found::open(folder.path());
@@ -759,7 +760,7 @@ async fn only_mismatched_snapshots_list_prepared_turns_and_record_claims_again()
     };
     let mut saved = partitions_at(ErasureStage::Before);
     for id in [P0, P1] {
-        propose(&mut saved, id, Body::Index(Box::new(IndexOrder::adding(index.clone(), IndexOrigin::Code))));
+        propose(&mut saved, id, Body::Index(Box::new(IndexCommand::adding(index.clone(), IndexOrigin::Code))));
     }
     run_until_idle(&mut saved);
     let unreleased = UniqueValue::of(index.id(), &index, "gone", Some(b"2")).unwrap();
@@ -775,7 +776,7 @@ async fn only_mismatched_snapshots_list_prepared_turns_and_record_claims_again()
         ];
         save_partition(&repository, P0, &mut saved, rows).await;
         save_partition(&repository, P1, &mut saved, Vec::new()).await;
-        let risks = restore(&repository, &order(folder.path())).await.unwrap().transactions;
+        let risks = restore(&repository, &options(folder.path())).await.unwrap().transactions;
         let listed = risks.map(|risks| (risks.prepared[0].id, Vec::from_iter(risks.unique_fields)));
         assert_eq!(listed, (lost > 0).then(|| (turn, vec!["Customer.visits".to_owned()])));
 

@@ -190,7 +190,7 @@ impl Authenticator {
     }
 
     /// Applies an order of the node itself. Its entry is stored first, so that a crash cannot lose it.
-    pub(crate) async fn order_audited(
+    pub(crate) async fn propose_audited(
         &self,
         action: AccessAction,
         method: &str,

@@ -19,7 +19,8 @@ impl Authenticator {
         self.0.engine.access().confirm().await?;
         for (node, hash) in self.abandoned_tokens() {
             let path = format!("/tokens/{}", node_token_name(node));
-            self.order_audited(AccessAction::Revoke(hash), "DELETE", &path, &format!("{node} is not a member")).await?;
+            self.propose_audited(AccessAction::Revoke(hash), "DELETE", &path, &format!("{node} is not a member"))
+                .await?;
         }
         Ok(())
     }

@@ -115,7 +115,8 @@ impl Authenticator {
     /// Returns whether this node knows that the session has signed out.
     #[must_use]
     pub fn has_signed_out(&self, session: UiSessionId) -> bool {
-        self.0.sign_outs.contains(session.id) || self.0.engine.cluster().wanted().access.has_ended(&order(session))
+        self.0.sign_outs.contains(session.id)
+            || self.0.engine.cluster().wanted().access.has_ended(&sign_out_of(session))
     }
 
     /// Ends a session, and returns once no node accepts it. Below [`level::SIGN_OUTS`], only this node refuses it.
@@ -127,7 +128,7 @@ impl Authenticator {
         if !self.stores_sign_outs() {
             return Ok(());
         }
-        let stored = timeout(SIGN_OUT_TIMEOUT, self.change(AccessAction::EndSession(order(session)))).await;
+        let stored = timeout(SIGN_OUT_TIMEOUT, self.change(AccessAction::EndSession(sign_out_of(session)))).await;
         let stored = stored.map_err(|_| Denial::unavailable("this node reaches no quorum"))?;
         stored.map_err(|error| Denial::unavailable(error.to_string()))?;
         if !self.is_alone() {
@@ -146,6 +147,6 @@ impl Authenticator {
     }
 }
 
-fn order(UiSessionId { id, started_at, user }: UiSessionId) -> EndSession {
+fn sign_out_of(UiSessionId { id, started_at, user }: UiSessionId) -> EndSession {
     EndSession { id, started_at, user }
 }

@@ -124,11 +124,11 @@ impl Authenticator {
             let session_key = secret::random::<32>().into();
             let order = InstallToken { node: cluster.node().0, row: row.clone(), session_key };
             let path = format!("/tokens/{}", node_token_name(cluster.node()));
-            self.order_audited(AccessAction::Install(order), "START", &path, "registered the file `admin-token`")
+            self.propose_audited(AccessAction::Install(order), "START", &path, "registered the file `admin-token`")
                 .await?;
         }
         if lacks_setting() {
-            self.order_audited(AccessAction::Require(true), "START", "/auth", "turned on `auth.required`").await?;
+            self.propose_audited(AccessAction::Require(true), "START", "/auth", "turned on `auth.required`").await?;
         }
         engine.access().confirm().await
     }

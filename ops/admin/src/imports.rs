@@ -1,7 +1,7 @@
 //! The routes of `abide import`. Their bodies are protobuf, because they carry binary payloads.
 
 use abide_engine::engine::Engine;
-use abide_model::import::ImportOrder;
+use abide_model::import::ImportCommand;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;
@@ -23,7 +23,7 @@ async fn list(State(engine): State<Engine>, parameters: Parameters) -> Result<Re
 }
 
 async fn apply(State(engine): State<Engine>, body: Bytes) -> Result<StatusCode, AdminError> {
-    let order = ImportOrder::decode(body).map_err(|error| AdminError::invalid(error.to_string()))?;
-    engine.imports().apply(order).await?;
+    let command = ImportCommand::decode(body).map_err(|error| AdminError::invalid(error.to_string()))?;
+    engine.imports().apply(command).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 use abide_api::{Rule, RuleBody, RuleLimits, RulePrecondition, RuleRemoval, Rules};
 use abide_engine::engine::Engine;
 use abide_model::error::{INVALID_REQUEST, TOO_LARGE};
-use abide_model::scope_rule::{self, DESCRIPTION_BYTES_MAX, RULES_MAX, ScopeRule, ScopeRuleChange, ScopeRuleOrder};
+use abide_model::scope_rule::{self, DESCRIPTION_BYTES_MAX, RULES_MAX, ScopeRule, ScopeRuleChange, ScopeRuleCommand};
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
@@ -50,9 +50,9 @@ async fn set(State(engine): State<Engine>, body: Bytes) -> Result<Response, Admi
             RulePrecondition::DoesNotExist => Some(0),
         },
     };
-    let order = checked(bodies.into_iter().map(change).collect())?;
-    let stored = engine.limits().change_rules(order.clone()).await?;
-    let rules = order.changes.iter().filter_map(|change| stored.get(&change.rule.pattern));
+    let command = checked(bodies.into_iter().map(change).collect())?;
+    let stored = engine.limits().change_rules(command.clone()).await?;
+    let rules = command.changes.iter().filter_map(|change| stored.get(&change.rule.pattern));
     Ok(answer::json(&rules.map(document).collect::<Vec<_>>()))
 }
 
@@ -63,15 +63,15 @@ async fn remove(State(engine): State<Engine>, body: Bytes) -> Result<Response, A
         removes: true,
         expected: expected_version.map(NonZeroU32::get),
     };
-    let order = checked(removals.into_iter().map(change).collect())?;
+    let command = checked(removals.into_iter().map(change).collect())?;
     let before = engine.limits().rules().await?;
-    let removed = order.changes.iter().filter_map(|change| before.get(&change.rule.pattern));
+    let removed = command.changes.iter().filter_map(|change| before.get(&change.rule.pattern));
     let patterns: BTreeSet<_> = removed.map(|rule| rule.pattern.clone()).collect();
-    engine.limits().change_rules(order).await?;
+    engine.limits().change_rules(command).await?;
     Ok(answer::json(&patterns))
 }
 
-fn checked(changes: Vec<ScopeRuleChange>) -> Result<ScopeRuleOrder, AdminError> {
+fn checked(changes: Vec<ScopeRuleChange>) -> Result<ScopeRuleCommand, AdminError> {
     let too_large = |text| Err(AdminError::new(StatusCode::PAYLOAD_TOO_LARGE, TOO_LARGE, text));
     if changes.len() > RULES_MAX {
         return too_large(format!("a request changes at most {RULES_MAX} rules"));
@@ -88,7 +88,7 @@ fn checked(changes: Vec<ScopeRuleChange>) -> Result<ScopeRuleOrder, AdminError> 
             return too_large(format!("rule {position}: a description has at most {DESCRIPTION_BYTES_MAX} bytes"));
         }
     }
-    Ok(ScopeRuleOrder { changes })
+    Ok(ScopeRuleCommand { changes })
 }
 
 fn document(rule: &ScopeRule) -> Rule {

@@ -56,7 +56,7 @@ const INVOCATIONS_SHOWN_MAX: usize = 100;
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 #[derive(Subcommand)]
-pub(crate) enum ImportCommand {
+pub(crate) enum ImportSubcommand {
     /// Move the deployments, state, calls and results of a Restate server here. Repeat it until nothing remains.
     ///
     /// After a confirmation, Restate starts no new invocation. RESTATE_AUTH_TOKEN may hold a token for Restate.
@@ -105,10 +105,10 @@ struct ImportReport {
     remainder: Remainder,
 }
 
-pub(crate) fn run(context: &CliContext, command: ImportCommand) -> Result<(), CliError> {
+pub(crate) fn run(context: &CliContext, command: ImportSubcommand) -> Result<(), CliError> {
     match command {
-        ImportCommand::Restate(args) => import(context, &args),
-        ImportCommand::Abandon => abandon(context),
+        ImportSubcommand::Restate(args) => import(context, &args),
+        ImportSubcommand::Abandon => abandon(context),
     }
 }
 

@@ -158,7 +158,7 @@ enum CliCommand {
     Projections(projections::ProjectionsCommand),
     /// Move services and their data from Restate.
     #[command(subcommand)]
-    Import(import::ImportCommand),
+    Import(import::ImportSubcommand),
     /// Permanently erase a key or a key prefix, with its history and pending messages.
     Erase(erase::EraseArgs),
     /// Run a read-only SQL query over invocations, state and the cluster.

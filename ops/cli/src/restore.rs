@@ -11,7 +11,7 @@ use abide_model::codec;
 use abide_model::erasure::ErasureId;
 use abide_model::hold::{COPY_ID_PREFIX, is_copy_id};
 use abide_model::id::{Millis, PartitionId};
-use abide_restore::{ErasureDecision, LogUse, ReplayOptions, RestoreOrder, UndoneErasures, open_cluster, restore};
+use abide_restore::{ErasureDecision, LogUse, ReplayOptions, RestoreOptions, UndoneErasures, open_cluster, restore};
 use abide_snapshot::Location;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -181,7 +181,7 @@ pub(crate) fn run(context: &CliContext, args: &Args) -> Result<(), CliError> {
         let repository = open_cluster(open(&args.from).await?, args.cluster.as_deref()).await?;
         let old = repository.cluster().cluster_id.clone();
         let prefix = if args.copy || is_copy_id(&old) { COPY_ID_PREFIX } else { "cl_" };
-        let order = RestoreOrder {
+        let options = RestoreOptions {
             data: args.data.clone(),
             as_of: args.as_of,
             newest_of_each: args.newest_of_each,
@@ -193,7 +193,7 @@ pub(crate) fn run(context: &CliContext, args: &Args) -> Result<(), CliError> {
             partition_count: args.partitions,
             replay: args.replay(),
         };
-        Ok(restore(&repository, &order).await?)
+        Ok(restore(&repository, &options).await?)
     })?;
     let document = render(&report, now());
     context.output.result(&document, |style| describe(&report, args, now(), style))

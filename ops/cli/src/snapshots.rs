@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use abide_admin::snapshot_report;
 use abide_api::{Snapshot, SnapshotBody, SnapshotMade, Snapshots, SnapshotsMade, Time, Verified, VerifyBody};
 use abide_model::id::PartitionId;
-use abide_restore::{CopyOrder, copy, open_cluster};
+use abide_restore::{CopyOptions, copy, open_cluster};
 use abide_snapshot::{Created, Location, Repository, SnapshotError, SnapshotId, StoreError};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -122,8 +122,8 @@ pub(crate) struct SnapshotSource {
 pub(crate) fn run(context: &CliContext, command: SnapshotCommand) -> Result<(), CliError> {
     match command {
         SnapshotCommand::Create { data: Some(data), to: Some(to), allow_incomplete } => {
-            let order = CopyOrder { data, allow_incomplete, now: now() };
-            create_offline(context, &to, &order)
+            let options = CopyOptions { data, allow_incomplete, now: now() };
+            create_offline(context, &to, &options)
         }
         SnapshotCommand::Create { .. } => online(context, Online::Create { partition: None }),
         SnapshotCommand::List { place: SnapshotSource { from: None, .. }, limit } => {
@@ -187,8 +187,8 @@ struct OfflineSnapshots {
     superseded: Vec<String>,
 }
 
-fn create_offline(context: &CliContext, to: &Location, order: &CopyOrder) -> Result<(), CliError> {
-    let copied = wait_for(async { Ok(copy(open(to).await?, order).await?) })?;
+fn create_offline(context: &CliContext, to: &Location, options: &CopyOptions) -> Result<(), CliError> {
+    let copied = wait_for(async { Ok(copy(open(to).await?, options).await?) })?;
     let missing_entries = copied.snapshots.iter().map(|copied| copied.missing).sum();
     let snapshots = copied.snapshots.iter().map(|copied| made(&copied.created)).collect();
     let superseded: Vec<_> = copied.superseded.iter().map(ToString::to_string).collect();

@@ -31,7 +31,7 @@ use crate::scenario::Scenario;
 use crate::violation::{Check, Invariant};
 pub(crate) use bucket::at_once;
 use bucket::{CLUSTER, CheckedBucket};
-pub(crate) use restore::fill_order;
+pub(crate) use restore::fill_options;
 use store::{DELAY_MS_MAX, FaultyStore, TIME_SCALE};
 
 pub(crate) const RETRY: StoreRetryPolicy = StoreRetryPolicy {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use abide::testing::cluster::{REPLICAS, SimulatedCluster};
-use abide_model::command::{Body, MetaAction, MetaOrder, PlaceReplicas, SetNodeState, SetSetting};
+use abide_model::command::{Body, MetaAction, MetaCommand, PlaceReplicas, SetNodeState, SetSetting};
 use abide_model::effect::Answer;
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::setting::REPLICATION_FACTOR;
@@ -105,7 +105,7 @@ impl MemberChanges<'_> {
         let replicas = row.wanted().map(|replica| if replica.node == next.node { next } else { replica });
         let replicas = replicas.map(ReplicaId::to_u64).collect();
         self.monitor.count("rebuilt replicas");
-        self.try_order(MetaAction::Place(PlaceReplicas { partition, replicas, version: row.version })).await;
+        self.try_propose(MetaAction::Place(PlaceReplicas { partition, replicas, version: row.version })).await;
         self.forbid_disk_loss();
     }
 
@@ -115,9 +115,9 @@ impl MemberChanges<'_> {
         };
         let factor = self.rng.pick(&[1, 2, 5]);
         self.monitor.count("replication changes");
-        self.order(set(factor)).await;
+        self.propose(set(factor)).await;
         sleep(self.rng.millis(500, 4_000)).await;
-        self.order(set(REPLICAS)).await;
+        self.propose(set(REPLICAS)).await;
         self.forbid_disk_loss();
     }
 
@@ -129,7 +129,7 @@ impl MemberChanges<'_> {
     async fn set_state(&mut self, node: NodeId, state: NodeState) {
         let action = MetaAction::SetNodeState(SetNodeState { node: node.0, state: state as i32 });
         // The cluster may remove a lost node first, and then refuses every other state.
-        while !self.is_removed(node) && !self.try_order(action.clone()).await {
+        while !self.is_removed(node) && !self.try_propose(action.clone()).await {
             sleep(RETRY_INTERVAL).await;
         }
     }
@@ -139,18 +139,18 @@ impl MemberChanges<'_> {
         views.any(|view| view.wanted().nodes.get(&node).is_some_and(|row| row.state() == NodeState::Removed))
     }
 
-    async fn order(&mut self, action: MetaAction) {
-        while !self.try_order(action.clone()).await {
+    async fn propose(&mut self, action: MetaAction) {
+        while !self.try_propose(action.clone()).await {
             sleep(RETRY_INTERVAL).await;
         }
     }
 
-    async fn try_order(&mut self, action: MetaAction) -> bool {
+    async fn try_propose(&mut self, action: MetaAction) -> bool {
         tracing::info!(?action, "ordering");
         let place = self.rng.index(self.cluster.len());
-        let body = Body::Meta(MetaOrder::new(action));
+        let body = Body::Meta(MetaCommand::new(action));
         let answer =
-            self.cluster.with_engine(place, |engine| async move { engine.order_in(PartitionId::META, body).await });
+            self.cluster.with_engine(place, |engine| async move { engine.propose_in(PartitionId::META, body).await });
         matches!(answer.await, Ok(Ok(Answer::Done)))
     }
 }

@@ -278,10 +278,10 @@ impl PartitionModel {
             Some(Body::FireTimers(_)) => self.fire(),
             Some(Body::Deliver(delivery)) => self.deliver(delivery),
             Some(Body::OutboxAck(ack)) => self.outbox.retain(|(to, seq), _| *to != ack.by || *seq > ack.up_to),
-            Some(Body::Letter(order)) => self.letter_order(&order),
-            Some(Body::Schedule(order)) => return self.schedule_order(*order),
-            Some(Body::Erasure(order)) => self.order_erasure(*order),
-            Some(Body::Index(order)) => self.unique.order(&order),
+            Some(Body::Letter(order)) => self.apply_letter(&order),
+            Some(Body::Schedule(order)) => return self.apply_schedule(*order),
+            Some(Body::Erasure(order)) => self.apply_erasure(*order),
+            Some(Body::Index(command)) => self.unique.apply_index(&command),
             Some(Body::Meta(_) | Body::Import(_) | Body::Feed(_) | Body::Ingest(_)) | None => {}
         }
         Ok(())

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use abide::testing::cluster::SimulatedCluster;
-use abide_model::command::{Body, MetaAction, MetaOrder, PinLeader};
+use abide_model::command::{Body, MetaAction, MetaCommand, PinLeader};
 use abide_model::id::PartitionId;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -129,22 +129,23 @@ impl PlannedMoves<'_> {
         let Some(node) = self.cluster.known(place).map(|view| view.node()) else { return };
         let partition = rng.below(self.scenario.partition_count.into()) as u32;
         self.monitor.count("pins");
-        self.order(PinLeader { partition, node: node.0 }, rng).await;
+        self.propose(PinLeader { partition, node: node.0 }, rng).await;
         // The controller would move only a leader that has settled.
         self.move_leaders(place, rng).await;
         sleep(rng.millis(500, 2_000)).await;
-        self.order(PinLeader { partition, node: 0 }, rng).await;
+        self.propose(PinLeader { partition, node: 0 }, rng).await;
     }
 
-    /// Repeats the order until the meta group has answered it.
-    async fn order(&self, pin: PinLeader, rng: &mut Rng) {
+    /// Repeats the command until the meta group has answered it.
+    async fn propose(&self, pin: PinLeader, rng: &mut Rng) {
         tracing::info!(?pin, "ordering");
-        let order = Body::Meta(MetaOrder::new(MetaAction::Pin(pin)));
+        let command = Body::Meta(MetaCommand::new(MetaAction::Pin(pin)));
         loop {
-            let body = order.clone();
+            let body = command.clone();
             let place = rng.index(self.cluster.len());
-            let answer =
-                self.cluster.with_engine(place, |engine| async move { engine.order_in(PartitionId::META, body).await });
+            let answer = self
+                .cluster
+                .with_engine(place, |engine| async move { engine.propose_in(PartitionId::META, body).await });
             if matches!(answer.await, Ok(Ok(_))) {
                 return;
             }

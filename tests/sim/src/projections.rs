@@ -11,7 +11,7 @@ use abide::testing::cluster::SimulatedCluster;
 use abide_engine::shutdown::Stop;
 use abide_engine::sink::{FolderLineage, Projection};
 use abide_model::command::Body;
-use abide_model::feed::FeedOrder;
+use abide_model::feed::FeedCommand;
 use abide_model::id::PartitionId;
 use abide_model::limits::{FEED_MARK_RETENTION_MS, FEED_PAGE_CHANGES_MAX};
 use futures_util::future::join_all;
@@ -98,11 +98,14 @@ impl<'a> ProjectionLoad<'a> {
             if rng.chance(500) {
                 // The leader then creates the feed again, and needs a new pass.
                 let partition = PartitionId(rng.below(self.scenario.partition_count.into()) as u32);
-                let body =
-                    Body::Feed(FeedOrder { service: rng.pick(&SERVICES).into(), drops: true, ..FeedOrder::default() });
-                let order =
-                    self.cluster.with_engine(place, |engine| async move { engine.order_in(partition, body).await });
-                let _ = timeout(REQUEST_TIMEOUT, order).await;
+                let body = Body::Feed(FeedCommand {
+                    service: rng.pick(&SERVICES).into(),
+                    drops: true,
+                    ..FeedCommand::default()
+                });
+                let command =
+                    self.cluster.with_engine(place, |engine| async move { engine.propose_in(partition, body).await });
+                let _ = timeout(REQUEST_TIMEOUT, command).await;
             }
             sleep(rng.millis(1, 2 * self.scenario.think_ms)).await;
         }

@@ -72,7 +72,7 @@ impl<'a> QueryClients<'a> {
             }
         };
         let subscribers = join_all((0..self.subscribers.len()).map(|number| self.follow(number)));
-        tokio::join!(biased; requests, self.writer.order_indexes(), subscribers);
+        tokio::join!(biased; requests, self.writer.change_indexes(), subscribers);
         pending().await
     }
 

@@ -239,7 +239,7 @@ impl Storm<'_> {
             })
         });
         if let Some((id, body)) = stale {
-            let proposal = self.cluster.with_engine(place, |engine| async move { engine.order_in(id, body).await });
+            let proposal = self.cluster.with_engine(place, |engine| async move { engine.propose_in(id, body).await });
             let _ = tokio::time::timeout(Duration::from_millis(100), proposal).await;
         }
     }

@@ -308,7 +308,7 @@ impl<P: Port> Activation<P> {
         self.env.metrics.calls_queued.increment(1);
         let OwnedCall { invoke, responder, .. } = call.into_owned();
         let waiter = Some(Waiter { id, responder });
-        self.env.submit_or_refuse(self.order(Job::Propose { body: Body::Invoke(invoke), waiter }))
+        self.env.submit_or_refuse(self.host_request(Job::Propose { body: Body::Invoke(invoke), waiter }))
     }
 
     fn turn(&mut self, handler: usize, id: InvocationId, call: DirectCall) {
@@ -367,7 +367,7 @@ impl<P: Port> Activation<P> {
                     unique: Vec::new(),
                 });
                 let waiter = Some(Waiter { id, responder });
-                self.env.submit_or_refuse(self.order(Job::Propose { body, waiter }));
+                self.env.submit_or_refuse(self.host_request(Job::Propose { body, waiter }));
             }
             Ok(outcome) => {
                 self.env.metrics.calls_read.increment(1);
@@ -401,7 +401,7 @@ impl<P: Port> Activation<P> {
         let is_read = call.invoke.target.as_ref().is_some_and(|target| target.access() == Access::Shared);
         let is_speculative = !is_read || ready.version != ready.loaded;
         let job = Job::Answer { activation, is_speculative, outcome, call: Box::new(call) };
-        self.env.submit_or_refuse(self.order(job));
+        self.env.submit_or_refuse(self.host_request(job));
     }
 
     /// Proposes a turn and continues from its state. A refusal restores the previous state.
@@ -437,7 +437,7 @@ impl<P: Port> Activation<P> {
             collections: end.collections,
             unique: end.messages.unique,
         });
-        let submitted = self.env.submit(self.order(Job::Propose { body, waiter }));
+        let submitted = self.env.submit(self.host_request(Job::Propose { body, waiter }));
         let ActivationPhase::Ready(ready) = &mut self.phase else { return submitted };
         match &submitted {
             Ok(()) if changed => {
@@ -545,7 +545,7 @@ impl<P: Port> Activation<P> {
                     incarnation,
                 });
                 item.work.failures = due.map_or(item.work.failures, |due| due.failures) + 1;
-                self.env.submit(self.order(Job::Propose { body, waiter: None })).map(|()| Some(next))
+                self.env.submit(self.host_request(Job::Propose { body, waiter: None })).map(|()| Some(next))
             }
         };
         let ActivationPhase::Ready(ready) = &mut self.phase else { return false };

@@ -337,8 +337,8 @@ impl<P: Port> AttemptTask<P> {
         };
         slot.uncommitted.borrow_mut().push_back(parts.len());
         for part in parts {
-            let order = self.order(slot, part);
-            if !submit_with_retries(&self.env, order, || slot.is_alive()).await {
+            let request = self.host_request(slot, part);
+            if !submit_with_retries(&self.env, request, || slot.is_alive()).await {
                 return Appended::GivenUp;
             }
         }
@@ -366,7 +366,7 @@ impl<P: Port> AttemptTask<P> {
         }
         self.is_pinned = true;
         slot.uncommitted.borrow_mut().push_back(1);
-        submit_with_retries(&self.env, self.order(slot, Vec::new()), || slot.is_alive()).await
+        submit_with_retries(&self.env, self.host_request(slot, Vec::new()), || slot.is_alive()).await
     }
 
     /// Warns once when the journal grows towards its limit.
@@ -393,14 +393,14 @@ impl<P: Port> AttemptTask<P> {
             waiting_named_signals: awaiting.names,
         };
         let message = FlowMessage::from(RawMessage::new(Code::SUSPENSION, &suspension));
-        let taken = self.env.submit(self.order(slot, vec![message])).is_ok();
+        let taken = self.env.submit(self.host_request(slot, vec![message])).is_ok();
         if taken {
             self.env.metrics.flow_suspensions.increment(1);
         }
         taken
     }
 
-    fn order(&self, slot: &AttemptSlot, messages: Vec<FlowMessage>) -> HostRequest {
+    fn host_request(&self, slot: &AttemptSlot, messages: Vec<FlowMessage>) -> HostRequest {
         let only_waits = self.only_waits(slot, &messages);
         let mut append = self.append_of(messages, slot.seen());
         if only_waits {

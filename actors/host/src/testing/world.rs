@@ -116,14 +116,14 @@ impl Port for WorldPort {
         });
     }
 
-    fn submit(&self, order: HostRequest) -> Result<(), Box<Refused>> {
+    fn submit(&self, request: HostRequest) -> Result<(), Box<Refused>> {
         let mut world = self.world();
         if world.refuse > 0 {
             world.refuse -= 1;
-            return Err(Box::new(Refused { order, refusal: Refusal::Overloaded }));
+            return Err(Box::new(Refused { request, refusal: Refusal::Overloaded }));
         }
-        world.leaderships.push(order.leadership);
-        world.log.push_back(order);
+        world.leaderships.push(request.leadership);
+        world.log.push_back(request);
         if world.host.is_some() {
             world.apply_all();
             world.deliver();
@@ -146,8 +146,8 @@ impl World {
     }
 
     pub(crate) fn apply_one(&mut self) -> bool {
-        let Some(order) = self.log.pop_front() else { return false };
-        match order.job {
+        let Some(request) = self.log.pop_front() else { return false };
+        match request.job {
             Job::Propose { body, waiter } => self.propose(body, waiter),
             Job::Answer { activation, outcome, call, .. } => {
                 self.count("answer");

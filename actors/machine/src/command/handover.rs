@@ -50,8 +50,8 @@ fn apply_relayed(txn: &mut Txn<'_>, relay: Relay) -> Result<bool, ReadError> {
     Ok(lease.is_some_and(|lease| lease.cut_off.is_none()))
 }
 
-pub(super) fn end(txn: &mut Txn<'_>, order: AttemptYield) -> Result<(), ReadError> {
-    let AttemptYield { attempt, term, cut_off } = order;
+pub(super) fn end(txn: &mut Txn<'_>, command: AttemptYield) -> Result<(), ReadError> {
+    let AttemptYield { attempt, term, cut_off } = command;
     let Some((id, mut row)) = running(txn, &attempt)?.filter(|_| term == txn.leader_term()) else { return Ok(()) };
     match cut_off {
         None => {

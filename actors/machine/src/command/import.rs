@@ -15,7 +15,7 @@ use abide_model::command::{Form, Invoke, OutboxBody, OutboxMessage, Signal, Stat
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{InvocationId, Millis, ObjectId};
 use abide_model::import::{
-    Absence, AwayKeyRow, ImportAction, ImportLinkRow, ImportOrder, ImportedAlias, ImportedCall, ImportedFields,
+    Absence, AwayKeyRow, ImportAction, ImportCommand, ImportLinkRow, ImportedAlias, ImportedCall, ImportedFields,
     ImportedPromise, ImportedResult, ImportedSignal, LinkKind, MARK,
 };
 use abide_model::protocol::{SIGNAL_CANCEL, SignalId};
@@ -35,9 +35,9 @@ const WRITER: u64 = 1;
 /// The shortest time for which a result stays, in ms. A workflow's state expires with it, and may arrive after it.
 const RESULT_KEPT_MS_MIN: u64 = 3_600_000;
 
-pub(super) fn apply(txn: &mut Txn<'_>, request: u64, order: ImportOrder) -> Result<(), ReadError> {
+pub(super) fn apply(txn: &mut Txn<'_>, request: u64, command: ImportCommand) -> Result<(), ReadError> {
     let mut answer = Answer::Done;
-    for action in order.items.into_iter().filter_map(|item| item.action) {
+    for action in command.items.into_iter().filter_map(|item| item.action) {
         answer = carry_out(txn, action)?;
         if answer != Answer::Done {
             break;

@@ -1,10 +1,10 @@
-//! Orders that change the cluster's nodes, placements and settings. Only the meta partition accepts them, and it
+//! Commands that change the cluster's nodes, placements and settings. Only the meta partition accepts them, and it
 //! accepts no others.
 //!
 //! | command | in meta | in other partitions |
 //! |---|---|---|
-//! | an order about the cluster | applied; 409 before the founding order | 400 |
-//! | an order that this build does not know | fatal, because replicas would diverge | fatal |
+//! | a command about the cluster | applied; 409 before the founding command | 400 |
+//! | a command that this build does not know | fatal, because replicas would diverge | fatal |
 //! | a leader's start | applied | applied |
 //! | anything else | 400; nothing changes | applied |
 
@@ -25,7 +25,7 @@ mod scope_rule;
 mod setting;
 mod subscriptions;
 
-use abide_model::command::{MetaAction, MetaOrder};
+use abide_model::command::{MetaAction, MetaCommand};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::{Cluster, NodeRow, NodeState, Nodes, Placements};
@@ -34,8 +34,8 @@ use abide_model::view::{KeyedRows, ReadError, View as _};
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn apply(txn: &mut Txn<'_>, request: u64, order: MetaOrder) -> Result<(), ReadError> {
-    let action = order.action.ok_or_else(newer)?;
+pub(super) fn apply(txn: &mut Txn<'_>, request: u64, command: MetaCommand) -> Result<(), ReadError> {
+    let action = command.action.ok_or_else(newer)?;
     let answer = if txn.partition() == PartitionId::META {
         carry_out(txn, action)?
     } else {
@@ -45,7 +45,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, request: u64, order: MetaOrder) -> Result
     Ok(())
 }
 
-/// Refuses a command that is not a cluster order.
+/// Refuses a command that is not about the cluster.
 pub(super) fn refuse_other(txn: &mut Txn<'_>, request: u64) {
     if request != 0 {
         txn.emit(Effect::Answered { request, answer: refusal::invalid("`meta` takes orders about the cluster only") });
@@ -54,21 +54,21 @@ pub(super) fn refuse_other(txn: &mut Txn<'_>, request: u64) {
 
 fn carry_out(txn: &mut Txn<'_>, action: MetaAction) -> Result<Answer, ReadError> {
     match (txn.get::<Cluster>(&())?, action) {
-        (known, MetaAction::Found(order)) => found::carry_out(txn, known, order),
+        (known, MetaAction::Found(command)) => found::carry_out(txn, known, command),
         (None, _) => Ok(refusal::conflict("the cluster is not founded yet: wait for its first node")),
-        (Some(cluster), MetaAction::Join(order)) => join::carry_out(txn, cluster, order),
-        (Some(cluster), MetaAction::Announce(order)) => announce::carry_out(txn, &cluster, order),
-        (Some(_), MetaAction::SetNodeState(order)) => node_state::carry_out(txn, order),
+        (Some(cluster), MetaAction::Join(command)) => join::carry_out(txn, cluster, command),
+        (Some(cluster), MetaAction::Announce(command)) => announce::carry_out(txn, &cluster, command),
+        (Some(_), MetaAction::SetNodeState(command)) => node_state::carry_out(txn, command),
         (Some(_), MetaAction::ReplaceNode(node)) => node_state::replace(txn, NodeId(node)),
-        (Some(_), MetaAction::Place(order)) => place::carry_out(txn, &order),
-        (Some(_), MetaAction::Pin(order)) => pin::carry_out(txn, order),
-        (Some(_), MetaAction::SetSetting(order)) => setting::carry_out(txn, order),
-        (Some(cluster), MetaAction::RaiseFeatures(order)) => features::carry_out(txn, cluster, order),
-        (Some(_), MetaAction::Deploy(order)) => deploy::carry_out(txn, order),
-        (Some(_), MetaAction::Undeploy(order)) => deploy::undo(txn, &order),
-        (Some(_), MetaAction::Access(order)) => access::carry_out(txn, order),
-        (Some(_), MetaAction::ScopeRules(order)) => scope_rule::carry_out(txn, order),
-        (Some(_), MetaAction::Hold(order)) => hold::carry_out(txn, *order),
+        (Some(_), MetaAction::Place(command)) => place::carry_out(txn, &command),
+        (Some(_), MetaAction::Pin(command)) => pin::carry_out(txn, command),
+        (Some(_), MetaAction::SetSetting(command)) => setting::carry_out(txn, command),
+        (Some(cluster), MetaAction::RaiseFeatures(command)) => features::carry_out(txn, cluster, command),
+        (Some(_), MetaAction::Deploy(command)) => deploy::carry_out(txn, command),
+        (Some(_), MetaAction::Undeploy(command)) => deploy::undo(txn, &command),
+        (Some(_), MetaAction::Access(command)) => access::carry_out(txn, command),
+        (Some(_), MetaAction::ScopeRules(command)) => scope_rule::carry_out(txn, command),
+        (Some(_), MetaAction::Hold(command)) => hold::carry_out(txn, *command),
         (Some(_), MetaAction::Subscriptions(row)) => subscriptions::replace(txn, &row),
     }
 }

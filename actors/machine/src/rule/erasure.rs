@@ -38,7 +38,7 @@ use std::collections::BTreeSet;
 use abide_model::command::{OutboxBody, Outcome, Target, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::erasure::{
-    ActiveErasureRow, ErasedCounts, Erasure, ErasureId, ErasureMessage, ErasureOrder, ErasureRow, HeldRow,
+    ActiveErasureRow, ErasedCounts, Erasure, ErasureCommand, ErasureId, ErasureMessage, ErasureRow, HeldRow,
     KeySelection, RECORD_RETENTION_MS, SelectionDigest, UnauditedRow, erased,
 };
 use abide_model::error::MAILBOX_FULL;
@@ -58,7 +58,7 @@ use crate::txn::Txn;
 use index::Fence;
 pub use index::{ErasureIndex, SavedSender};
 
-pub(crate) fn carry_out(txn: &mut Txn<'_>, order: ErasureOrder) -> Result<Answer, ReadError> {
+pub(crate) fn carry_out(txn: &mut Txn<'_>, order: ErasureCommand) -> Result<Answer, ReadError> {
     if let Some(erasure) = order.start {
         let Some(id) = ErasureId::from_bytes(&erasure.id) else {
             return Ok(refusal::invalid("the id of the erasure is malformed"));

@@ -10,7 +10,7 @@ mod portion;
 mod rows;
 
 use abide_model::effect::Answer;
-use abide_model::feed::{FeedOrder, FeedPhase, FeedRow};
+use abide_model::feed::{FeedCommand, FeedPhase, FeedRow};
 use abide_model::level;
 use abide_model::limits::{FEED_LOCATIONS_MAX, FEEDS_MAX, NAME_BYTES_MAX};
 use abide_model::table::{FeedDefinitions, FeedSubjects, Table};
@@ -82,8 +82,8 @@ impl FeedCatalog {
     }
 }
 
-pub(crate) fn carry_out(txn: &mut Txn<'_>, order: FeedOrder) -> Result<Answer, ReadError> {
-    let FeedOrder { service, drops, mut locations, keeps_locations } = order;
+pub(crate) fn carry_out(txn: &mut Txn<'_>, command: FeedCommand) -> Result<Answer, ReadError> {
+    let FeedCommand { service, drops, mut locations, keeps_locations } = command;
     locations.truncate(if txn.has_level(level::PROJECTED_FEEDS) { FEED_LOCATIONS_MAX } else { 0 });
     let feed = match txn.feeds.position(&service) {
         Ok(position) => &mut txn.feeds.feeds[position],

@@ -3,7 +3,7 @@
 //! After each command, [`settle`] compares the indexed fields of every written object with their earlier values. One
 //! rule therefore covers turns, flows, edits, expiry, erasures and deployments.
 //!
-//! | phase | order to add | order to drop | maintained objects |
+//! | phase | command to add | command to drop | maintained objects |
 //! |---|---|---|---|
 //! | no index | starts the backfill | nothing | none |
 //! | building | updates the origin and `declared_at` | starts the removal | those before the cursor |
@@ -18,7 +18,7 @@ mod rows;
 pub(crate) mod unique;
 
 use abide_model::effect::Answer;
-use abide_model::index::{IndexDefinitionRow, IndexId, IndexOrder, IndexOrigin, IndexPhase};
+use abide_model::index::{IndexCommand, IndexDefinitionRow, IndexId, IndexOrigin, IndexPhase};
 use abide_model::level;
 use abide_model::limits::{INDEX_VERSIONS_MAX, INDEX_VERSIONS_PER_SERVICE_MAX};
 use abide_model::table::key::KeyWriter;
@@ -102,32 +102,32 @@ impl IndexCatalog {
     }
 }
 
-pub(crate) fn carry_out(txn: &mut Txn<'_>, order: IndexOrder) -> Answer {
-    let id = order.definition.id();
+pub(crate) fn carry_out(txn: &mut Txn<'_>, command: IndexCommand) -> Answer {
+    let id = command.definition.id();
     let now = txn.now().0;
     let index = match txn.indexes.position(id) {
-        Ok(_) if order.upgrades => return Answer::Done,
-        Err(position) if order.upgrades => return upgrade(txn, position, order),
+        Ok(_) if command.upgrades => return Answer::Done,
+        Err(position) if command.upgrades => return upgrade(txn, position, command),
         Ok(position) => &mut txn.indexes.indexes[position],
-        Err(_) if order.drops || order.confirms_claims => return Answer::Done,
-        Err(position) => return add(txn, position, order),
+        Err(_) if command.drops || command.confirms_claims => return Answer::Done,
+        Err(position) => return add(txn, position, command),
     };
     match index.row.phase() {
-        _ if order.confirms_claims => index.row.lacks_claims &= index.row.claim_cursor.is_some(),
-        IndexPhase::Dropping if order.drops => return Answer::Done,
+        _ if command.confirms_claims => index.row.lacks_claims &= index.row.claim_cursor.is_some(),
+        IndexPhase::Dropping if command.drops => return Answer::Done,
         IndexPhase::Dropping => {
-            let name = order.definition.name;
+            let name = command.definition.name;
             return refusal::conflict(format!("the index `{name}` is being dropped: add it again afterwards"));
         }
-        phase if order.drops => {
+        phase if command.drops => {
             // A backfill already has an entry in `Expiries`, which now drives the removal.
             index.is_due = phase == IndexPhase::Ready && index.row.claim_cursor.is_none();
-            index.row.claim_cursor = order.definition.is_unique.then(Bytes::new);
+            index.row.claim_cursor = command.definition.is_unique.then(Bytes::new);
             index.row.set_phase(IndexPhase::Dropping);
             index.row.cursor = Bytes::new();
         }
         IndexPhase::Building | IndexPhase::Ready => {
-            index.row.origin = order.origin;
+            index.row.origin = command.origin;
             index.row.declared_at = now;
         }
     }
@@ -136,21 +136,21 @@ pub(crate) fn carry_out(txn: &mut Txn<'_>, order: IndexOrder) -> Answer {
     Answer::Done
 }
 
-fn upgrade(txn: &mut Txn<'_>, position: usize, order: IndexOrder) -> Answer {
+fn upgrade(txn: &mut Txn<'_>, position: usize, command: IndexCommand) -> Answer {
     let mut stored = txn.indexes.indexes.iter().map(|index| &index.row);
     let earlier =
-        stored.find(|row| order.definition.is_upgrade_of(&row.definition) && row.phase() != IndexPhase::Dropping);
+        stored.find(|row| command.definition.is_upgrade_of(&row.definition) && row.phase() != IndexPhase::Dropping);
     match earlier.map(|row| row.origin) {
-        Some(origin) => add(txn, position, IndexOrder { origin, ..order }),
+        Some(origin) => add(txn, position, IndexCommand { origin, ..command }),
         None => Answer::Done,
     }
 }
 
-fn add(txn: &mut Txn<'_>, position: usize, order: IndexOrder) -> Answer {
-    if let Err(error) = order.definition.check() {
+fn add(txn: &mut Txn<'_>, position: usize, command: IndexCommand) -> Answer {
+    if let Err(error) = command.definition.check() {
         return refusal::invalid(error.to_string());
     }
-    let service = &order.definition.service;
+    let service = &command.definition.service;
     let stored = || txn.indexes.indexes.iter().map(|index| &index.row);
     let of_service = stored().filter(|row| row.definition.service == *service).count();
     if of_service >= INDEX_VERSIONS_PER_SERVICE_MAX || stored().count() >= INDEX_VERSIONS_MAX {
@@ -161,17 +161,17 @@ fn add(txn: &mut Txn<'_>, position: usize, order: IndexOrder) -> Answer {
     }
     // No code selects among the versions of an operator's index, so its name must be unambiguous.
     let is_taken = stored()
-        .filter(|row| !order.definition.is_upgrade_of(&row.definition))
-        .any(|row| row.definition.is_version_of(&order.definition) && row.phase() != IndexPhase::Dropping);
-    if is_taken && order.origin() != IndexOrigin::Code {
-        let name = &order.definition.name;
+        .filter(|row| !command.definition.is_upgrade_of(&row.definition))
+        .any(|row| row.definition.is_version_of(&command.definition) && row.phase() != IndexPhase::Dropping);
+    if is_taken && command.origin() != IndexOrigin::Code {
+        let name = &command.definition.name;
         return refusal::conflict(format!("`{service}` has a different index named `{name}`: drop it first"));
     }
     let mut row = IndexDefinitionRow {
-        claim_cursor: order.definition.is_unique.then(Bytes::new),
-        lacks_claims: order.definition.is_unique && txn.has_level(level::POSTPONED_TURNS),
-        definition: order.definition,
-        origin: order.origin,
+        claim_cursor: command.definition.is_unique.then(Bytes::new),
+        lacks_claims: command.definition.is_unique && txn.has_level(level::POSTPONED_TURNS),
+        definition: command.definition,
+        origin: command.origin,
         created_at: txn.now().0,
         declared_at: txn.now().0,
         ..IndexDefinitionRow::default()

@@ -9,7 +9,7 @@
 //! | its attempts are exhausted, and no invocation or schedule waits for it | yes |
 //! | otherwise | no: the caller is notified |
 //!
-//! | order | the letter exists | it does not |
+//! | command | the letter exists | it does not |
 //! |---|---|---|
 //! | drop | removed | not found |
 //! | redrive | invoked again one-way under the new id, letter removed | not found |
@@ -20,7 +20,7 @@
 //! A service keeps its newest [`LETTERS_MAX`] letters. Older letters of clients are dropped and counted after
 //! [`LETTER_RETENTION_MS`]. Those of handlers stay, because the sender has committed and no other copy exists.
 
-use abide_model::command::{Access, Form, Invoke, LetterOrder, Outcome, OutcomeKind, Target};
+use abide_model::command::{Access, Form, Invoke, LetterCommand, Outcome, OutcomeKind, Target};
 use abide_model::effect::Answer;
 use abide_model::error::CANCELLED;
 use abide_model::id::{InvocationId, Millis};
@@ -218,10 +218,10 @@ fn oldest(txn: &Txn<'_>, service: &str) -> Result<Option<u64>, ReadError> {
 }
 
 /// Drops a letter or invokes it again.
-pub(crate) fn carry_out(txn: &mut Txn<'_>, order: &LetterOrder) -> Result<Answer, ReadError> {
-    let key = (order.service.clone(), order.seq);
+pub(crate) fn carry_out(txn: &mut Txn<'_>, command: &LetterCommand) -> Result<Answer, ReadError> {
+    let key = (command.service.clone(), command.seq);
     let Some(letter) = txn.get::<Letters>(&key)? else { return Ok(Answer::NotFound) };
-    let answer = if order.redrive_as.is_empty() { Answer::Done } else { redrive(txn, letter, order)? };
+    let answer = if command.redrive_as.is_empty() { Answer::Done } else { redrive(txn, letter, command)? };
     if matches!(answer, Answer::Refused(_)) {
         return Ok(answer);
     }
@@ -242,7 +242,7 @@ pub(crate) fn remove(txn: &mut Txn<'_>, key: &(String, u64)) -> Result<(), ReadE
     Ok(())
 }
 
-fn redrive(txn: &mut Txn<'_>, letter: LetterRow, order: &LetterOrder) -> Result<Answer, ReadError> {
+fn redrive(txn: &mut Txn<'_>, letter: LetterRow, command: &LetterCommand) -> Result<Answer, ReadError> {
     let target = letter.target.clone().unwrap_or_default();
     if target.access() == Access::Workflow {
         let text = format!("{target} is the run of a workflow, which happens once per key: start another key");
@@ -254,7 +254,7 @@ fn redrive(txn: &mut Txn<'_>, letter: LetterRow, order: &LetterOrder) -> Result<
     if let Some(refusal) = erasure::refuse_copy(txn, &target) {
         return Ok(refusal);
     }
-    let id = match fresh::id(txn, &order.redrive_as)? {
+    let id = match fresh::id(txn, &command.redrive_as)? {
         Ok(id) => id,
         Err(answer) => return Ok(answer),
     };
@@ -262,7 +262,7 @@ fn redrive(txn: &mut Txn<'_>, letter: LetterRow, order: &LetterOrder) -> Result<
         return Ok(Answer::Refused(failure));
     }
     let invoke = Invoke {
-        id: order.redrive_as.clone(),
+        id: command.redrive_as.clone(),
         target: Some(target),
         input: letter.input,
         headers: letter.headers,
@@ -274,7 +274,7 @@ fn redrive(txn: &mut Txn<'_>, letter: LetterRow, order: &LetterOrder) -> Result<
         // The sender decides whether the letter of a second failure may be dropped.
         invoked_by: if txn.has_quotas() { letter.invoked_by } else { Bytes::new() },
         restarted_from: letter.invocation,
-        awakeable_token: order.awakeable_token.clone(),
+        awakeable_token: command.awakeable_token.clone(),
         ..Invoke::default()
     };
     if let Err(failure) = accept::validate(&invoke, txn.sizes()) {

@@ -11,7 +11,7 @@
 //! | paused | none | 0 |
 //! | over (a one-shot that has run) | none | 0 |
 //!
-//! | order | waiting | firing | paused | over | unknown |
+//! | command | waiting | firing | paused | over | unknown |
 //! |---|---|---|---|---|---|
 //! | put | new definition and time; counters stay | as waiting; the due run is dropped | new definition | new definition and time | created |
 //! | put, edit with the same times | new definition; stays due | as waiting | as put | as put | created |
@@ -36,8 +36,8 @@
 //! run, and the leader responds with *dequeue*. Queued runs count as active, so new times do not extend the queue.
 
 use abide_model::command::{
-    CatchUp, Control, Invoke, OutboxBody, Outcome, OutcomeKind, Overlap, ScheduleAction, ScheduleDefinition,
-    ScheduleEdit, ScheduleFire, ScheduleOrder, Sink, Verb,
+    CatchUp, Control, Invoke, OutboxBody, Outcome, OutcomeKind, Overlap, ScheduleAction, ScheduleCommand,
+    ScheduleDefinition, ScheduleEdit, ScheduleFire, Sink, Verb,
 };
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{InvocationId, Millis, PartitionId, ScheduleId};
@@ -51,21 +51,21 @@ use bytes::Bytes;
 use super::{accept, refusal, route, start};
 use crate::txn::Txn;
 
-pub(crate) fn carry_out(txn: &mut Txn<'_>, order: ScheduleOrder) -> Result<Answer, ReadError> {
+pub(crate) fn carry_out(txn: &mut Txn<'_>, command: ScheduleCommand) -> Result<Answer, ReadError> {
     let newer =
         || ReadError("an order about a schedule is of a kind this build does not know: start the newer build".into());
-    let action = order.action.ok_or_else(newer)?;
-    let Some(id) = ScheduleId::from_bytes(&order.id) else {
+    let action = command.action.ok_or_else(newer)?;
+    let Some(id) = ScheduleId::from_bytes(&command.id) else {
         return Ok(refusal::invalid("the id of the schedule is malformed"));
     };
-    let zone_offset = order.zone_offset.filter(|_| txn.has_level(level::ZONE_OFFSETS));
+    let zone_offset = command.zone_offset.filter(|_| txn.has_level(level::ZONE_OFFSETS));
     match action {
         ScheduleAction::Put(definition) => {
             // Guessing at an unknown value would make replicas diverge.
             Overlap::try_from(definition.overlap).map_err(|_| newer())?;
             CatchUp::try_from(definition.catch_up).map_err(|_| newer())?;
             let known = txn.get::<Schedules>(&id)?;
-            let edit = order.edit.filter(|_| txn.checks_schedule_edits());
+            let edit = command.edit.filter(|_| txn.checks_schedule_edits());
             Ok(put(txn, id, known, definition, edit, zone_offset))
         }
         ScheduleAction::Pause(_) => change(txn, id, |txn, row| Ok(pause(txn, id, row))),
@@ -77,7 +77,7 @@ pub(crate) fn carry_out(txn: &mut Txn<'_>, order: ScheduleOrder) -> Result<Answe
     }
 }
 
-/// Applies an order to an existing schedule, and writes the row unless the order is refused.
+/// Applies a command to an existing schedule, and writes the row unless the command is refused.
 fn change(
     txn: &mut Txn<'_>,
     id: ScheduleId,

@@ -3,8 +3,8 @@
 
 use abide_model::command::{
     Append, Attach, AttemptFailed, Body, Control, Deliver, FieldChange, FireTimers, FlowMessage, Form, Invoke,
-    LeaderStart, LetterOrder, MetaAction, MetaOrder, Next, OutboxAck, OutboxBody, OutboxMessage, Outcome,
-    RaiseFeatures, Response, ScheduleAction, ScheduleDefinition, ScheduleFire, ScheduleNext, ScheduleOrder, Signal,
+    LeaderStart, LetterCommand, MetaAction, MetaCommand, Next, OutboxAck, OutboxBody, OutboxMessage, Outcome,
+    RaiseFeatures, Response, ScheduleAction, ScheduleCommand, ScheduleDefinition, ScheduleFire, ScheduleNext, Signal,
     Sink, StateEdit, StateVersion, Target, Turn, Verb,
 };
 use abide_model::id::{AwakeableId, InvocationId, PartitionId, PartitionKey, ScheduleId};
@@ -160,9 +160,9 @@ fn body() -> impl Strategy<Value = Body> {
         4 => fail,
         3 => signals().prop_map(Body::Signal),
         8 => controls().prop_map(Body::Control),
-        2 => letter_orders().prop_map(Body::Letter),
-        5 => schedule_orders().prop_map(|order| Body::Schedule(Box::new(order))),
-        1 => (0..3u32).prop_map(|level| Body::Meta(MetaOrder::new(MetaAction::RaiseFeatures(RaiseFeatures { level })))),
+        2 => letter_commands().prop_map(Body::Letter),
+        5 => schedule_commands().prop_map(|order| Body::Schedule(Box::new(order))),
+        1 => (0..3u32).prop_map(|level| Body::Meta(MetaCommand::new(MetaAction::RaiseFeatures(RaiseFeatures { level })))),
         4 => Just(Body::FireTimers(FireTimers {})),
         3 => deliver,
         1 => (0..3u32, prop_oneof![0..4u64, Just(u64::MAX)])
@@ -249,7 +249,7 @@ fn schedule_ids() -> impl Strategy<Value = Bytes> {
     schedule_names().prop_map(|name| Bytes::copy_from_slice(&ScheduleId::of(&name).to_bytes()))
 }
 
-fn schedule_orders() -> impl Strategy<Value = ScheduleOrder> {
+fn schedule_commands() -> impl Strategy<Value = ScheduleCommand> {
     let times = || prop_oneof![1 => Just(0), 6 => 900..1800u64, 1 => Just(u64::MAX)];
     let put = (schedule_names(), "h|h|h|", times(), (weighted(0.1), weighted(0.2)), 0..3i32, 0..3i32).prop_map(
         |(name, handler, first_due, (create_only, paused), overlap, catch_up)| {
@@ -275,7 +275,7 @@ fn schedule_orders() -> impl Strategy<Value = ScheduleOrder> {
     );
     let puts = (put, option::weighted(0.05, ids())).prop_map(|(definition, id)| {
         let id = id.unwrap_or_else(|| Bytes::copy_from_slice(&ScheduleId::of(&definition.name).to_bytes()));
-        ScheduleOrder {
+        ScheduleCommand {
             zone_offset: None,
             id,
             action: Some(ScheduleAction::Put(definition)),
@@ -290,7 +290,7 @@ fn schedule_orders() -> impl Strategy<Value = ScheduleOrder> {
         1 => Just(ScheduleAction::Delete(true)),
         4 => fire.prop_map(ScheduleAction::Fire),
     ];
-    let others = (schedule_ids(), others).prop_map(|(id, action)| ScheduleOrder {
+    let others = (schedule_ids(), others).prop_map(|(id, action)| ScheduleCommand {
         zone_offset: None,
         id,
         action: Some(action),
@@ -300,8 +300,8 @@ fn schedule_orders() -> impl Strategy<Value = ScheduleOrder> {
     prop_oneof![3 => puts, 4 => others]
 }
 
-fn letter_orders() -> impl Strategy<Value = LetterOrder> {
-    (0..4u64, option::weighted(0.7, new_ids()), tokens()).prop_map(|(seq, redrive_as, awakeable_token)| LetterOrder {
+fn letter_commands() -> impl Strategy<Value = LetterCommand> {
+    (0..4u64, option::weighted(0.7, new_ids()), tokens()).prop_map(|(seq, redrive_as, awakeable_token)| LetterCommand {
         service: "S".into(),
         seq,
         redrive_as: redrive_as.unwrap_or_default(),

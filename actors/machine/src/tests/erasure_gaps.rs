@@ -1,7 +1,7 @@
 //! Transactions in the gap between the partitions that begin an erasure first and last.
 
 use abide_model::command::{Body, Deliver, Invoke, OutboxAck, Target, Turn};
-use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection, RECORD_RETENTION_MS, Removal};
+use abide_model::erasure::{Erasure, ErasureCommand, ErasureId, KeySelection, RECORD_RETENTION_MS, Removal};
 use abide_model::id::{InvocationId, Millis, PartitionId, PartitionKey};
 use abide_model::table::{ActiveErasures, Completions, ErasureSpreads, Erasures, Invocations, Objects, Outbox};
 use abide_model::transaction::{PartAddress, PartLink};
@@ -86,7 +86,7 @@ impl SlowNetwork {
             Starter::Operator => {
                 let id = ErasureId::new(Millis(1_000), 1).to_bytes();
                 let start = Some(Erasure { id, keys, started_by: Bytes::new() });
-                Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() }))
+                Body::Erasure(Box::new(ErasureCommand { start, ..ErasureCommand::default() }))
             }
             Starter::Handler => {
                 let removal = Some(Box::new(Removal { erasures: vec![keys], ..Removal::default() }));
@@ -168,7 +168,7 @@ fn transaction_in_the_gap_of_an_operators_prefix_keeps_no_erased_data() {
     assert_result_is_clean(OTHER, Starter::Operator, &erased_prefix(), Arrival::AfterPortions);
 }
 
-/// The engine sends the order for one key to that key's partition.
+/// The engine sends the command for one key to that key's partition.
 #[test]
 fn transaction_in_the_gap_of_an_operators_key_keeps_no_erased_data() {
     assert_result_is_clean(ERASED, Starter::Operator, &erased_key(), Arrival::AfterPortions);

@@ -1,10 +1,10 @@
 //! Deletions, erasures, indexes and feeds among arbitrary commands.
 
 use abide_model::command::{Body, Command, Target};
-use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection, Removal};
-use abide_model::feed::FeedOrder;
+use abide_model::erasure::{Erasure, ErasureCommand, ErasureId, KeySelection, Removal};
+use abide_model::feed::FeedCommand;
 use abide_model::id::PartitionId;
-use abide_model::index::{IndexDefinition, IndexField, IndexOrder, IndexOrigin, ValueKind};
+use abide_model::index::{IndexCommand, IndexDefinition, IndexField, IndexOrigin, ValueKind};
 use abide_model::protocol::Code;
 use abide_model::table::{
     ActiveErasures, AppliedRow, Completions, HeldInvocations, Invocations, Letters, Objects, Promises,
@@ -26,7 +26,7 @@ fn selections() -> [KeySelection; 3] {
 
 fn erase(number: usize, keys: KeySelection) -> Body {
     let start = Some(Erasure { id: ErasureId(number as u128).to_bytes(), keys, started_by: Bytes::new() });
-    Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() }))
+    Body::Erasure(Box::new(ErasureCommand { start, ..ErasureCommand::default() }))
 }
 
 /// Adds an index, whose rows [`World::apply`] then compares with the objects.
@@ -39,7 +39,7 @@ fn index(service: &str) -> Body {
         is_counted: true,
         is_unique: false,
     };
-    Body::Index(Box::new(IndexOrder::adding(definition, IndexOrigin::Code)))
+    Body::Index(Box::new(IndexCommand::adding(definition, IndexOrigin::Code)))
 }
 
 /// Makes a turn or the end of a flow delete its object.
@@ -93,8 +93,8 @@ proptest! {
             match choice {
                 3..6 => apply(&mut world, index("S")),
                 6..9 => apply(&mut world, index("W")),
-                9..12 => apply(&mut world, Body::Feed(FeedOrder { service: "S".into(), drops: false, ..FeedOrder::default() })),
-                12..15 => apply(&mut world, Body::Feed(FeedOrder { service: "W".into(), drops: choice == 14, ..FeedOrder::default() })),
+                9..12 => apply(&mut world, Body::Feed(FeedCommand { service: "S".into(), drops: false, ..FeedCommand::default() })),
+                12..15 => apply(&mut world, Body::Feed(FeedCommand { service: "W".into(), drops: choice == 14, ..FeedCommand::default() })),
                 _ => {}
             }
             let mut body = aim(&world, body);

@@ -2,7 +2,7 @@
 
 use abide_model::codec::{LEVEL_8, LEVEL_9, LEVEL_13, LEVEL_14};
 use abide_model::command::{
-    Append, Body, Deliver, FlowMessage, Invoke, LetterOrder, OutboxBody, OutboxMessage, OutcomeKind, StateEdit, Turn,
+    Append, Body, Deliver, FlowMessage, Invoke, LetterCommand, OutboxBody, OutboxMessage, OutcomeKind, StateEdit, Turn,
     Verb,
 };
 use abide_model::effect::Effect;
@@ -122,11 +122,11 @@ fn letters_of_handlers_are_never_dropped() {
     world.apply(delivery(LETTERS_MAX + 6, [invalid(1, Bytes::new())]));
     assert_eq!(oldest(&world), [0, 2, 6]);
     world.machine.set_version(LEVEL_9);
-    world.apply(Body::Letter(LetterOrder {
+    world.apply(Body::Letter(LetterCommand {
         service: "S".into(),
         seq: 2,
         redrive_as: bytes(id(9)),
-        ..LetterOrder::default()
+        ..LetterCommand::default()
     }));
     assert_eq!((oldest(&world), world.row(id(9)).invoked_by), (vec![0, 6, 7], bytes(far(1))));
 }

@@ -2,20 +2,20 @@
 
 use prost::Message;
 
-use crate::access::AccessOrder;
+use crate::access::AccessCommand;
 use crate::cluster::{DeploymentRow, NodeInfo, NodeState};
-use crate::hold::HoldOrder;
-use crate::scope_rule::ScopeRuleOrder;
+use crate::hold::HoldCommand;
+use crate::scope_rule::ScopeRuleCommand;
 use crate::subscription::SubscriptionsRow;
 
-/// An order that changes the cluster's nodes, placements or settings.
+/// A command that changes the cluster's nodes, placements or settings.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct MetaOrder {
+pub struct MetaCommand {
     #[prost(oneof = "MetaAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 18")]
     pub action: Option<MetaAction>,
 }
 
-impl MetaOrder {
+impl MetaCommand {
     #[must_use]
     pub fn new(action: MetaAction) -> Self {
         Self { action: Some(action) }
@@ -45,20 +45,20 @@ pub enum MetaAction {
     #[prost(message, tag = "10")]
     Undeploy(Undeploy),
     #[prost(message, tag = "11")]
-    Access(AccessOrder),
+    Access(AccessCommand),
     /// Drains the node with this number, and marks it as [replaced](crate::table::NodeRow::replaced). Needs feature
     /// level 13.
     #[prost(uint32, tag = "12")]
     ReplaceNode(u32),
     /// Needs [`crate::level::HOLDS`].
     #[prost(message, tag = "13")]
-    Hold(Box<HoldOrder>),
+    Hold(Box<HoldCommand>),
     /// Needs [`crate::level::SUBSCRIPTIONS`].
     #[prost(message, tag = "14")]
     Subscriptions(Box<SubscriptionsRow>),
     /// Needs [`crate::level::SCOPE_RULES`].
     #[prost(message, tag = "18")]
-    ScopeRules(ScopeRuleOrder),
+    ScopeRules(ScopeRuleCommand),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -115,7 +115,7 @@ pub struct PlaceReplicas {
     /// creates one. A full id names either the node's current replica or its next incarnation, which replaces it.
     #[prost(uint64, repeated, tag = "2")]
     pub replicas: Vec<u64>,
-    /// The version of the placement that this order is based on.
+    /// The version of the placement that this command is based on.
     #[prost(uint64, tag = "3")]
     pub version: u64,
 }
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
     use crate::command::{Body, Command};
 
-    /// The persisted form of orders about the cluster; a change of these bytes breaks every existing log.
+    /// The persisted form of commands about the cluster; a change of these bytes breaks every existing log.
     #[test]
     fn golden_bytes() {
         let info = NodeInfo {
@@ -224,10 +224,10 @@ mod tests {
             (MetaAction::Undeploy(Undeploy { id: "d".into() }), vec![0x52, 3, 0x0a, 1, b'd']),
             (MetaAction::ReplaceNode(3), vec![0x60, 3]),
         ] {
-            let order = MetaOrder::new(action);
-            assert_eq!(order.encode_to_vec(), expected);
-            assert_eq!(MetaOrder::decode(expected.as_slice()), Ok(order));
+            let command = MetaCommand::new(action);
+            assert_eq!(command.encode_to_vec(), expected);
+            assert_eq!(MetaCommand::decode(expected.as_slice()), Ok(command));
         }
-        assert_eq!(Command::new(Body::Meta(MetaOrder::default())).encode_to_vec(), [0x72, 0]);
+        assert_eq!(Command::new(Body::Meta(MetaCommand::default())).encode_to_vec(), [0x72, 0]);
     }
 }

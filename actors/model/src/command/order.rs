@@ -1,4 +1,4 @@
-//! Operator orders for invocations and dead letters.
+//! The orders of operators for invocations, and their commands for dead letters.
 
 use bytes::Bytes;
 use prost::Message;
@@ -73,9 +73,9 @@ pub enum Verb {
     Abort = 9,
 }
 
-/// An order to drop or redrive a dead letter.
+/// A command to drop or redrive a dead letter.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct LetterOrder {
+pub struct LetterCommand {
     #[prost(string, tag = "1")]
     pub service: String,
     /// Number of the letter among those of the service in this partition.

@@ -6,9 +6,9 @@ use prost::Message;
 use super::{Invoke, Receipt};
 use crate::protocol::Header;
 
-/// An order about a schedule, in the partition of its id.
+/// A command about a schedule, in the partition of its id.
 #[derive(Clone, PartialEq, Message)]
-pub struct ScheduleOrder {
+pub struct ScheduleCommand {
     /// Binary [`crate::id::ScheduleId`].
     #[prost(bytes = "bytes", tag = "1")]
     pub id: Bytes,

@@ -54,7 +54,7 @@ fn golden_bytes_of_orders() {
         creator: None,
     };
     assert_eq!(control.encode_to_vec(), [0x0a, 1, 9, 16, 6, 0x1a, 1, 8, 32, 2, 0x2a, 0, 48, 3]);
-    let letter = LetterOrder {
+    let letter = LetterCommand {
         service: "S".into(),
         seq: 1,
         redrive_as: Bytes::from_static(&[9]),
@@ -90,7 +90,7 @@ fn golden_bytes_of_orders() {
         (ScheduleAction::Delete(true), vec![48, 1]),
         (ScheduleAction::Fire(fire), vec![0x3a, 14, 8, 1, 0x12, 3, 0x0a, 1, 7, 24, 2, 32, 3, 0x2a, 1, b'f']),
     ] {
-        let order = ScheduleOrder {
+        let order = ScheduleCommand {
             zone_offset: None,
             id: Bytes::from_static(&[9]),
             action: Some(action),
@@ -98,9 +98,9 @@ fn golden_bytes_of_orders() {
             receipt: None,
         };
         assert_eq!(order.encode_to_vec(), [&[0x0a, 1, 9], &expected[..]].concat());
-        assert_eq!(ScheduleOrder::decode(order.encode_to_vec().as_slice()), Ok(order));
+        assert_eq!(ScheduleCommand::decode(order.encode_to_vec().as_slice()), Ok(order));
     }
-    let letter = Command::new(Body::Letter(LetterOrder::default())).encode_to_vec();
+    let letter = Command::new(Body::Letter(LetterCommand::default())).encode_to_vec();
     assert_eq!(letter, [0x62, 0]);
     assert_eq!(Command::new(Body::Schedule(Box::default())).encode_to_vec(), [0x6a, 0]);
 }

@@ -1,4 +1,4 @@
-//! The stored holds of a cluster, and the orders that change them.
+//! The stored holds of a cluster, and the commands that change them.
 
 use prost::Message;
 
@@ -28,9 +28,9 @@ pub struct HoldsRow {
     pub copy: Option<CopyMark>,
 }
 
-/// Changes the holds. Every order is idempotent.
+/// Changes the holds. Every command is idempotent.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct HoldOrder {
+pub struct HoldCommand {
     #[prost(oneof = "HoldAction", tags = "1, 2, 3, 4, 5")]
     pub action: Option<HoldAction>,
     /// The number of recent quarantines from which their whole handler is held; 0 means never.
@@ -85,7 +85,7 @@ impl HoldAction {
 pub struct TooManyHolds;
 
 impl HoldsRow {
-    /// Applies an action. See [`HoldOrder::widen_at`].
+    /// Applies an action. See [`HoldCommand::widen_at`].
     pub fn apply(&mut self, action: HoldAction, widen_at: u32) -> Result<(), TooManyHolds> {
         match (&mut self.copy, &action) {
             (Some(copy), HoldAction::Resume(scope)) => copy.release(scope)?,

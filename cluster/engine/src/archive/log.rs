@@ -393,10 +393,10 @@ fn without_session_key(data: Bytes) -> Bytes {
     let Ok(mut entry) = decode_entry(&data) else { return data };
     let mut had_key = false;
     for command in &mut entry.commands {
-        if let Some(Body::Meta(order)) = &mut command.body
-            && let Some(MetaAction::Access(order)) = &mut order.action
+        if let Some(Body::Meta(meta)) = &mut command.body
+            && let Some(MetaAction::Access(access)) = &mut meta.action
         {
-            had_key |= order.remove_session_key();
+            had_key |= access.remove_session_key();
         }
     }
     if had_key { codec::encode_as(data[0], &entry) } else { data }
@@ -404,8 +404,8 @@ fn without_session_key(data: Bytes) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use abide_model::access::{AccessAction, AccessOrder, InstallToken, SessionKeyRotation};
-    use abide_model::command::{Command, Entry, Invoke, MetaOrder};
+    use abide_model::access::{AccessAction, AccessCommand, InstallToken, SessionKeyRotation};
+    use abide_model::command::{Command, Entry, Invoke, MetaCommand};
 
     use super::*;
 
@@ -431,8 +431,8 @@ mod tests {
             AccessAction::Install(InstallToken { session_key: key.clone(), ..InstallToken::default() }),
             AccessAction::RotateKey(SessionKeyRotation { replaces: 1, key: key.clone() }),
         ];
-        let order = |action| MetaOrder::new(MetaAction::Access(AccessOrder { action: Some(action) }));
-        let commands = actions.map(|action| Command::new(Body::Meta(order(action)))).into();
+        let meta = |action| MetaCommand::new(MetaAction::Access(AccessCommand { action: Some(action) }));
+        let commands = actions.map(|action| Command::new(Body::Meta(meta(action)))).into();
         let data = codec::encode_as(codec::LEVEL_14, &Entry { commands, ..Entry::default() });
         let has_key = |data: &[u8]| data.windows(key.len()).any(|window| window == key);
         assert!(has_key(&data));

@@ -5,7 +5,7 @@ use abide_host::{Completion, Refusal};
 use abide_model::command::{Command, Invoke, Outcome};
 use abide_model::effect::Answer;
 use abide_model::feed::{FeedScan, FeedSlice};
-use abide_model::hold::{Hold, HoldOrder, SlowCall};
+use abide_model::hold::{Hold, HoldCommand, SlowCall};
 use abide_model::id::{InvocationId, Millis, NodeId};
 use abide_model::index::ScanResult;
 use abide_model::protocol::Failure;
@@ -350,7 +350,7 @@ pub(crate) enum PeerRequest {
     ResetProjection(String),
     /// Follows a change of the holds. The answer comes once the node obeys it.
     #[prost(message, tag = "50")]
-    HoldsChanged(Box<HoldOrder>),
+    HoldsChanged(Box<HoldCommand>),
     /// Requests the limit at which an attempt waits for a slot.
     #[prost(message, tag = "51")]
     SlotWait(InvocationRef),
@@ -603,7 +603,7 @@ pub(crate) struct WireAccepted {
     pub(crate) execute_at: Option<u64>,
 }
 
-/// The outcome of an order.
+/// The outcome of a command.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct WireAnswer {
     /// 1 done, 2 appended, 3 not found, 4 already completed, 5 created `id`, 6 refused, 7 node.

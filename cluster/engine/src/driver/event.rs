@@ -225,14 +225,14 @@ impl Port for DriverHandle {
         }
     }
 
-    fn submit(&self, order: HostRequest) -> Result<(), Box<Refused>> {
-        self.push(order.partition, Event::HostRequest(Box::new(order))).map_err(|error| {
+    fn submit(&self, request: HostRequest) -> Result<(), Box<Refused>> {
+        self.push(request.partition, Event::HostRequest(Box::new(request))).map_err(|error| {
             let (event, refusal) = match error {
                 TrySendError::Full(event) => (event, Refusal::Overloaded),
                 TrySendError::Disconnected(event) => (event, Refusal::ShuttingDown),
             };
             match event {
-                Event::HostRequest(order) => Box::new(Refused { order: *order, refusal }),
+                Event::HostRequest(request) => Box::new(Refused { request: *request, refusal }),
                 Event::Query(_)
                 | Event::Loan(_)
                 | Event::Feed(..)

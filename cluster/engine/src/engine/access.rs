@@ -1,11 +1,11 @@
-//! Reads and orders of access control in the meta group.
+//! Reads and commands of access control in the meta group.
 
 use std::time::Duration;
 
 use abide_host::Refusal;
 use abide_macros::boxed;
-use abide_model::access::{AccessAction, AccessOrder};
-use abide_model::command::{Body, MetaAction, MetaOrder};
+use abide_model::access::{AccessAction, AccessCommand};
+use abide_model::command::{Body, MetaAction, MetaCommand};
 use abide_model::effect::Answer;
 use abide_model::id::PartitionId;
 use abide_model::level;
@@ -16,7 +16,7 @@ use super::read::PartitionReader;
 use super::route::RequestRouter;
 use crate::request::EngineError;
 
-/// Number of times that an order is repeated after an unknown outcome.
+/// Number of times that a command is repeated after an unknown outcome.
 const REPEATS_MAX: u32 = 5;
 const REPEAT_DELAY: Duration = Duration::from_millis(100);
 
@@ -65,7 +65,7 @@ impl Access {
         Ok(())
     }
 
-    /// Applies an order, and repeats it across a failover. Fails while older nodes, which cannot decode it, are
+    /// Applies a command, and repeats it across a failover. Fails while older nodes, which cannot decode it, are
     /// members.
     #[boxed]
     pub async fn order(&self, action: AccessAction) -> Result<(), EngineError> {
@@ -75,9 +75,9 @@ impl Access {
             let text = "the session key can be rotated once all nodes are upgraded";
             self.router.cluster().level().require_with(level::SESSION_KEY_ROTATION, 409, text)?;
         }
-        let order = Body::Meta(MetaOrder::new(MetaAction::Access(AccessOrder { action: Some(action) })));
+        let command = Body::Meta(MetaCommand::new(MetaAction::Access(AccessCommand { action: Some(action) })));
         for repeats in 0..=REPEATS_MAX {
-            match self.router.route_control(PartitionId::META, order.clone()).await {
+            match self.router.route_control(PartitionId::META, command.clone()).await {
                 Ok(Answer::Refused(failure)) => return Err(failure.into()),
                 Ok(_) => return Ok(()),
                 Err(Refusal::OutcomeUnknown) => tokio::time::sleep(REPEAT_DELAY).await,

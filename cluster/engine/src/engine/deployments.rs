@@ -9,7 +9,7 @@ use std::time::Duration;
 use abide_host::Refusal;
 use abide_inspect::Filter;
 use abide_macros::boxed;
-use abide_model::command::{Access, Body, Deploy, MetaAction, MetaOrder, Undeploy};
+use abide_model::command::{Access, Body, Deploy, MetaAction, MetaCommand, Undeploy};
 use abide_model::effect::Answer;
 use abide_model::error::{CONFLICT, UNSUPPORTED};
 use abide_model::id::{DeploymentId, PartitionId};
@@ -356,7 +356,7 @@ impl Deployments {
         let edition = |row: &DeploymentRow| (row.revision, row.changes);
         let before = before.as_ref().map_or((0, 0), edition);
         let after = (revision == Revision::Same).then_some(before.1);
-        self.order_meta(MetaAction::Deploy(Deploy { id: id.clone(), row: Some(row), after })).await?;
+        self.propose_meta(MetaAction::Deploy(Deploy { id: id.clone(), row: Some(row), after })).await?;
         let row = self.until(|rows| rows.get(&id).filter(|row| edition(row) > before).cloned()).await;
         let row = row.ok_or_else(|| {
             refused(CONFLICT.0, "the change is stored, but this node has not applied it yet: check again later")
@@ -368,7 +368,7 @@ impl Deployments {
     /// Removes a deployment. Flows that are pinned to it wait until it is registered again.
     #[boxed]
     pub async fn unregister(&self, id: &str) -> Result<(), EngineError> {
-        self.order_meta(MetaAction::Undeploy(Undeploy { id: id.to_owned() })).await?;
+        self.propose_meta(MetaAction::Undeploy(Undeploy { id: id.to_owned() })).await?;
         self.until(|rows| (!rows.contains_key(id)).then_some(())).await;
         self.until_in_effect_elsewhere().await;
         Ok(())
@@ -422,8 +422,8 @@ impl Deployments {
         self.registry.bound().any(|bound| bound.descriptor().names().any(|known| known == name))
     }
 
-    async fn order_meta(&self, action: MetaAction) -> Result<(), EngineError> {
-        match self.router.order_in(PartitionId::META, Body::Meta(MetaOrder::new(action))).await? {
+    async fn propose_meta(&self, action: MetaAction) -> Result<(), EngineError> {
+        match self.router.propose_in(PartitionId::META, Body::Meta(MetaCommand::new(action))).await? {
             Answer::Refused(failure) => Err(EngineError::Refused(Refusal::Invalid(failure))),
             _ => Ok(()),
         }

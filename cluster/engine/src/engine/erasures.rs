@@ -11,7 +11,7 @@ use abide_macros::boxed;
 use abide_model::backoff::Backoff;
 use abide_model::command::Body;
 use abide_model::effect::Answer;
-use abide_model::erasure::{ErasedCounts, Erasure, ErasureId, ErasureOrder, KeySelection, RECORD_RETENTION_MS};
+use abide_model::erasure::{ErasedCounts, Erasure, ErasureCommand, ErasureId, KeySelection, RECORD_RETENTION_MS};
 use abide_model::id::{Millis, PartitionId, PartitionKey};
 use abide_model::table::{self, ActiveErasures, Direction, Outbox, Sequences, Table};
 use abide_model::view::{RawView, ReadError, View};
@@ -32,7 +32,7 @@ const POLL_MIN: Duration = Duration::from_millis(5);
 const POLL_MAX: Duration = Duration::from_millis(250);
 /// Maximum time to wait for the delivery of earlier messages.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Number of times that an order is repeated after an unknown outcome.
+/// Number of times that a command is repeated after an unknown outcome.
 const REPEATS_MAX: u32 = 5;
 /// Maximum unfinished erasures that are read of each partition.
 const UNFINISHED_MAX: usize = 1_000;
@@ -104,7 +104,7 @@ impl Erasures {
         let partition = self.router.partition_of(PartitionKey::of(&keys.key));
         let id = ErasureId::new(clock::now(), random::u128());
         let start = Some(Erasure { id: id.to_bytes(), keys, started_by: Bytes::new() });
-        self.order(partition, ErasureOrder { start, ..ErasureOrder::default() }).await?;
+        self.propose(partition, ErasureCommand { start, ..ErasureCommand::default() }).await?;
         Ok(id)
     }
 
@@ -196,9 +196,9 @@ impl Erasures {
         }
     }
 
-    /// Applies an order, and repeats it across a failover.
-    async fn order(&self, partition: PartitionId, order: ErasureOrder) -> Result<(), EngineError> {
-        let body = Body::Erasure(Box::new(order));
+    /// Applies a command, and repeats it across a failover.
+    async fn propose(&self, partition: PartitionId, command: ErasureCommand) -> Result<(), EngineError> {
+        let body = Body::Erasure(Box::new(command));
         for repeats in 0..=REPEATS_MAX {
             match self.router.route_control(partition, body.clone()).await {
                 Ok(Answer::Refused(failure)) => return Err(failure.into()),

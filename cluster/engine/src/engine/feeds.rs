@@ -19,7 +19,7 @@ use abide_macros::boxed;
 use abide_model::command::Body;
 use abide_model::effect::Answer;
 use abide_model::error;
-use abide_model::feed::{FeedOrder, FeedPhase, FeedRow};
+use abide_model::feed::{FeedCommand, FeedPhase, FeedRow};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::level;
 use abide_model::table::FeedDefinitions;
@@ -79,7 +79,7 @@ impl Feeds {
         let service = self.keyed_name(name)?;
         let running = self.board.survey().await.into_iter().filter(|it| it.summary.service == service);
         let locations = running.flat_map(|it| it.locations).collect();
-        self.order(FeedOrder { service, locations, ..FeedOrder::default() }, self.partitions()).await
+        self.propose(FeedCommand { service, locations, ..FeedCommand::default() }, self.partitions()).await
     }
 
     /// Creates one partition's share of a feed for the projection into `location`.
@@ -89,13 +89,13 @@ impl Feeds {
         location: String,
         partition: PartitionId,
     ) -> Result<(), EngineError> {
-        let order = FeedOrder {
+        let command = FeedCommand {
             service: self.keyed_name(name)?,
             drops: false,
             locations: vec![location],
             keeps_locations: true,
         };
-        self.order(order, vec![partition]).await
+        self.propose(command, vec![partition]).await
     }
 
     fn keyed_name(&self, name: &str) -> Result<String, EngineError> {
@@ -134,7 +134,7 @@ impl Feeds {
             let text = format!("a running node projects `{name}`: remove the projection first");
             return Err(refused(409, error::CONFLICT, text));
         }
-        self.order(FeedOrder { service, drops: true, ..FeedOrder::default() }, self.partitions()).await
+        self.propose(FeedCommand { service, drops: true, ..FeedCommand::default() }, self.partitions()).await
     }
 
     #[boxed]
@@ -175,11 +175,11 @@ impl Feeds {
         Ok(self.router.host().format().level().require(level::FEEDS, "without feeds")?)
     }
 
-    /// Applies an order to one partition after the other, so the first one decides at the limit of feeds.
-    async fn order(&self, order: FeedOrder, partitions: Vec<PartitionId>) -> Result<(), EngineError> {
+    /// Applies a command to one partition after the other, so the first one decides at the limit of feeds.
+    async fn propose(&self, command: FeedCommand, partitions: Vec<PartitionId>) -> Result<(), EngineError> {
         self.check_level()?;
         for (done, partition) in partitions.into_iter().enumerate() {
-            let answer = self.router.route_control(partition, Body::Feed(order.clone())).await;
+            let answer = self.router.route_control(partition, Body::Feed(command.clone())).await;
             let answer = answer.map_err(|refusal| if done == 0 { refusal } else { refusal.after_write() })?;
             if let Answer::Refused(failure) = answer {
                 return Err(failure.into());

@@ -13,10 +13,12 @@ use std::time::Duration;
 use abide_host::Refusal;
 use abide_host::containment::Containment;
 use abide_macros::boxed;
-use abide_model::command::{Body, MetaAction, MetaOrder};
+use abide_model::command::{Body, MetaAction, MetaCommand};
 use abide_model::effect::Answer;
 use abide_model::error::HANDLER_HELD;
-use abide_model::hold::{CodeSite, CopyMark, ErasedKeys, Hold, HoldAction, HoldCause, HoldOrder, HoldScope, SlowCall};
+use abide_model::hold::{
+    CodeSite, CopyMark, ErasedKeys, Hold, HoldAction, HoldCause, HoldCommand, HoldScope, SlowCall,
+};
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::protocol::Failure;
 use abide_model::view::View as _;
@@ -33,7 +35,7 @@ use crate::request::EngineError;
 
 /// Time that another node has to confirm a change. A slower one follows through its replica.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
-/// Repeats of an order whose outcome is unknown.
+/// Repeats of a command whose outcome is unknown.
 const REPEATS_MAX: usize = 3;
 /// Time for a node to report that it has dropped its own holds. It spans several statuses.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -206,19 +208,19 @@ impl Holds {
 
     /// Stores a change, and waits until the running nodes obey it.
     async fn change(&self, action: HoldAction, widen_at: u32) -> Result<(), Refusal> {
-        let order = Box::new(HoldOrder { action: Some(action), widen_at });
+        let command = Box::new(HoldCommand { action: Some(action), widen_at });
         if self.can_store() {
-            self.store(&order).await?;
+            self.store(&command).await?;
         }
         let peers = self.peers().into_iter().filter(|(_, status)| status.features >= level::HOLDS.into());
-        let requests =
-            peers.map(|(node, _)| self.router.request(node, PeerRequest::HoldsChanged(order.clone()), CONFIRM_TIMEOUT));
+        let requests = peers
+            .map(|(node, _)| self.router.request(node, PeerRequest::HoldsChanged(command.clone()), CONFIRM_TIMEOUT));
         join_all(requests).await;
-        self.follow(&order).await.map_err(Refusal::after_write)
+        self.follow(&command).await.map_err(Refusal::after_write)
     }
 
-    async fn store(&self, order: &HoldOrder) -> Result<(), Refusal> {
-        let body = Body::Meta(MetaOrder::new(MetaAction::Hold(Box::new(order.clone()))));
+    async fn store(&self, command: &HoldCommand) -> Result<(), Refusal> {
+        let body = Body::Meta(MetaCommand::new(MetaAction::Hold(Box::new(command.clone()))));
         for repeats in 0..=REPEATS_MAX {
             match self.router.route_control(PartitionId::META, body.clone()).await {
                 Ok(Answer::Refused(failure)) => return Err(Refusal::Invalid(failure)),
@@ -231,9 +233,9 @@ impl Holds {
         Err(Refusal::OutcomeUnknown)
     }
 
-    /// Applies a stored order to this node's own holds, and waits until its handler threads see the stored ones.
-    pub(super) async fn follow(&self, order: &HoldOrder) -> Result<(), Refusal> {
-        if let Some(removal) = order.action.as_ref().filter(|action| !matches!(action, HoldAction::Put(_))) {
+    /// Applies a stored command to this node's own holds, and waits until its handler threads see the stored ones.
+    pub(super) async fn follow(&self, command: &HoldCommand) -> Result<(), Refusal> {
+        if let Some(removal) = command.action.as_ref().filter(|action| !matches!(action, HoldAction::Put(_))) {
             self.containment().remove_local(removal);
         }
         if !self.can_store() {

@@ -8,7 +8,7 @@ use abide_model::command::Body;
 use abide_model::effect::Answer;
 use abide_model::error::TOO_LARGE;
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::import::{self, ITEMS_PER_ORDER_MAX, ImportAction, ImportOrder, ImportPage};
+use abide_model::import::{self, ITEMS_PER_ORDER_MAX, ImportAction, ImportCommand, ImportPage};
 use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_model::setting::{IMPORTED_IDS, ON};
@@ -29,14 +29,14 @@ pub struct Imports {
 impl Imports {
     /// Applies the items of each partition in their order. After an error, some items may be applied.
     #[boxed]
-    pub async fn apply(&self, order: ImportOrder) -> Result<(), EngineError> {
+    pub async fn apply(&self, command: ImportCommand) -> Result<(), EngineError> {
         self.router.cluster().level().require(level::IMPORTS, "that cannot import")?;
-        if order.items.len() > ITEMS_PER_ORDER_MAX {
+        if command.items.len() > ITEMS_PER_ORDER_MAX {
             let text = format!("a request has at most {ITEMS_PER_ORDER_MAX} items");
             return Err(Failure::coded(413, TOO_LARGE, text).into());
         }
-        let mut orders: BTreeMap<PartitionId, ImportOrder> = BTreeMap::new();
-        for mut item in order.items {
+        let mut commands: BTreeMap<PartitionId, ImportCommand> = BTreeMap::new();
+        for mut item in command.items {
             // The receipt of a signal must lie in the partition that delivers it.
             if let Some(ImportAction::Signal(imported)) = &mut item.action
                 && let Some(target) = InvocationId::from_bytes(&imported.signal.target)
@@ -45,9 +45,10 @@ impl Imports {
             }
             let key = item.action.as_ref().and_then(ImportAction::partition_key);
             let key = key.ok_or_else(|| EngineError::invalid("an item is empty, or its id does not match its key"))?;
-            orders.entry(self.router.partition_of(key)).or_default().items.push(item);
+            commands.entry(self.router.partition_of(key)).or_default().items.push(item);
         }
-        let answers = orders.into_iter().map(|(partition, order)| self.router.order_in(partition, Body::Import(order)));
+        let answers =
+            commands.into_iter().map(|(partition, command)| self.router.propose_in(partition, Body::Import(command)));
         for answer in join_all(answers).await {
             if let Answer::Refused(failure) = answer? {
                 return Err(failure.into());

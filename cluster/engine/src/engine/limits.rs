@@ -108,7 +108,7 @@ impl ClusterLimits {
             Claimant { invocation: Bytes::copy_from_slice(&permit.invocation.to_bytes()), ticket: permit.ticket };
         let release = PermitMessage { action: PermitAction::Release.into(), limit, claimant };
         let order = Control { release: Some(Box::new(release)), ..Control::default() };
-        Ok(matches!(self.router.order_at(key, Body::Control(order)).await?, Answer::Done))
+        Ok(matches!(self.router.propose_at(key, Body::Control(order)).await?, Answer::Done))
     }
 
     /// Releases the permits of a partition's limits whose holders do not know of them, and returns their number.

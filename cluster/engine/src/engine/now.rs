@@ -262,7 +262,7 @@ impl Overview {
             }
         }
         // An attempt ends before its last command commits. An order without a target changes nothing, and commits later.
-        let flush = |partition| self.router.order_in(PartitionId(partition), Body::Control(Control::default()));
+        let flush = |partition| self.router.propose_in(PartitionId(partition), Body::Control(Control::default()));
         try_join_all((0..self.router.partitions()).map(flush)).await?;
         Ok(None)
     }

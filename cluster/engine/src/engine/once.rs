@@ -33,7 +33,7 @@ impl Engine {
     pub async fn reserve(&self, key: OrderKey) -> Result<bool, EngineError> {
         let own = fresh_id(key.0.partition_key);
         let body = Body::Control(Control { receipt: Some(key.receipt(own)), ..Control::default() });
-        Ok(!matches!(self.0.router.order_at(own.partition_key, body).await?, Answer::Created(first) if first != own))
+        Ok(!matches!(self.0.router.propose_at(own.partition_key, body).await?, Answer::Created(first) if first != own))
     }
 
     /// Returns whether [`Engine::reserve`] has reserved a key.

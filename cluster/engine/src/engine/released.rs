@@ -8,7 +8,8 @@ use std::time::Duration;
 use abide_api::{History, Invocation, InvocationDetails, Invocations, Journal, Now, Recording, Sort, Why};
 use abide_inspect::{Cursor, EntryPage, Filter, Letter, LetterAddress, ObjectState, Page};
 use abide_model::access::AccessAction;
-use abide_model::command::{StateEdit, Target};
+use abide_model::command::{Body, StateEdit, Target};
+use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
 use abide_model::table::{DeploymentRow, ServiceOverrides};
 use abide_model::view::{RawView, ReadError};
@@ -222,6 +223,10 @@ impl Engine {
 
     pub async fn confirm_access(&self) -> Result<(), EngineError> {
         self.access().confirm().await
+    }
+
+    pub async fn order_in(&self, partition: PartitionId, body: Body) -> Result<Answer, EngineError> {
+        self.propose_in(partition, body).await
     }
 
     pub async fn order_access(&self, action: AccessAction) -> Result<(), EngineError> {

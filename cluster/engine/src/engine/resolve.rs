@@ -31,7 +31,7 @@ impl Engine {
             PreparedDecision::Commit => Verb::Commit,
             PreparedDecision::Abort => Verb::Abort,
         };
-        self.0.router.order_at(id.partition_key, Body::Control(Control::new(id, verb))).await
+        self.0.router.propose_at(id.partition_key, Body::Control(Control::new(id, verb))).await
     }
 }
 

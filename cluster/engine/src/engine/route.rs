@@ -149,13 +149,13 @@ impl RequestRouter {
     }
 
     /// Sends a command to the partition's leader and waits for its answer.
-    pub(super) async fn order_in(&self, partition: PartitionId, body: Body) -> Result<Answer, EngineError> {
+    pub(super) async fn propose_in(&self, partition: PartitionId, body: Body) -> Result<Answer, EngineError> {
         Ok(self.route_control(partition, body).await?)
     }
 
-    /// Like [`Self::order_in`], for the partition that holds `key`.
-    pub(super) async fn order_at(&self, key: PartitionKey, body: Body) -> Result<Answer, EngineError> {
-        self.order_in(self.partition_of(key), body).await
+    /// Like [`Self::propose_in`], for the partition that holds `key`.
+    pub(super) async fn propose_at(&self, key: PartitionKey, body: Body) -> Result<Answer, EngineError> {
+        self.propose_in(self.partition_of(key), body).await
     }
 
     /// Submits a call, and returns the receiver of its result. An error means that nothing was accepted.

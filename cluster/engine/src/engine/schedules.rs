@@ -9,7 +9,7 @@ use std::time::Duration;
 use abide_host::Refusal;
 use abide_macros::boxed;
 use abide_model::command::{
-    Body, Receipt, ScheduleAction, ScheduleDefinition, ScheduleEdit, ScheduleNext, ScheduleOrder,
+    Body, Receipt, ScheduleAction, ScheduleCommand, ScheduleDefinition, ScheduleEdit, ScheduleNext,
 };
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId, ScheduleId};
@@ -117,7 +117,7 @@ impl Schedules {
             };
             let Some(definition) = definition else { return Ok(()) };
             let edit = ScheduleEdit { expected: stored.as_ref().map(ScheduleRow::version), paused };
-            match self.order_schedule_if(name, ScheduleAction::Put(definition), Some(edit), None).await {
+            match self.propose_schedule_if(name, ScheduleAction::Put(definition), Some(edit), None).await {
                 Ok(_) => break,
                 Err(EngineError::Refused(Refusal::Invalid(failure))) if failure.code == 409 && tries < EDIT_TRIES => {}
                 Err(error) => return Err(error),
@@ -184,7 +184,7 @@ impl Schedules {
         let Some(row) = self.schedule_row(name).await? else { return Ok(()) };
         let Some(definition) = self.remarked(&row).await else { return Ok(()) };
         let edit = ScheduleEdit { expected: Some(row.version()), paused: None };
-        match self.order_schedule_if(name, ScheduleAction::Put(definition), Some(edit), None).await {
+        match self.propose_schedule_if(name, ScheduleAction::Put(definition), Some(edit), None).await {
             Err(EngineError::Refused(Refusal::Invalid(_))) => Ok(()),
             result => result.map(drop),
         }
@@ -239,7 +239,7 @@ impl Schedules {
     /// Skips all due times until the schedule is resumed.
     #[boxed]
     pub async fn pause(&self, name: &str) -> Result<(), EngineError> {
-        self.order_schedule(name, ScheduleAction::Pause(true)).await
+        self.propose_schedule(name, ScheduleAction::Pause(true)).await
     }
 
     /// Resumes a schedule at its next due time. Fails if its rule cannot be parsed.
@@ -251,8 +251,9 @@ impl Schedules {
         })?;
         let due = spec.next_after(clock::wall()).map_or(0, |next| next.0);
         let action = Some(ScheduleAction::Resume(ScheduleNext { due }));
-        let order = ScheduleOrder { action, zone_offset: zone_offset(&known.spec, due), ..ScheduleOrder::default() };
-        self.submit(name, order).await.map(drop)
+        let command =
+            ScheduleCommand { action, zone_offset: zone_offset(&known.spec, due), ..ScheduleCommand::default() };
+        self.submit(name, command).await.map(drop)
     }
 
     /// Starts an extra run now, even if the schedule is paused, and returns its id.
@@ -269,7 +270,7 @@ impl Schedules {
         let now = clock::wall();
         let (id, invoke) = self.runner().run(&known, now, now)?;
         let receipt = key.map(|key| key.receipt(id));
-        let id = self.order_schedule_if(name, ScheduleAction::Trigger(invoke), None, receipt).await?.unwrap_or(id);
+        let id = self.propose_schedule_if(name, ScheduleAction::Trigger(invoke), None, receipt).await?.unwrap_or(id);
         self.until_known(id).await;
         Ok(id)
     }
@@ -296,19 +297,19 @@ impl Schedules {
     /// Deletes a schedule. Active runs continue.
     #[boxed]
     pub async fn delete(&self, name: &str) -> Result<(), EngineError> {
-        self.order_schedule(name, ScheduleAction::Delete(true)).await
+        self.propose_schedule(name, ScheduleAction::Delete(true)).await
     }
 
     fn runner(&self) -> Runner {
         Runner::new(self.registry.clone(), self.retention).with_tracer(self.router.tracer())
     }
 
-    async fn order_schedule(&self, name: &str, action: ScheduleAction) -> Result<(), EngineError> {
-        self.order_schedule_if(name, action, None, None).await.map(drop)
+    async fn propose_schedule(&self, name: &str, action: ScheduleAction) -> Result<(), EngineError> {
+        self.propose_schedule_if(name, action, None, None).await.map(drop)
     }
 
-    /// Returns the invocation that the stored receipt names, if the order has one.
-    async fn order_schedule_if(
+    /// Returns the invocation that the stored receipt names, if the command has one.
+    async fn propose_schedule_if(
         &self,
         name: &str,
         action: ScheduleAction,
@@ -319,15 +320,15 @@ impl Schedules {
             ScheduleAction::Put(definition) => zone_offset(&definition.spec, definition.first_due),
             _ => None,
         };
-        self.submit(name, ScheduleOrder { id: Bytes::new(), action: Some(action), edit, zone_offset, receipt }).await
+        self.submit(name, ScheduleCommand { id: Bytes::new(), action: Some(action), edit, zone_offset, receipt }).await
     }
 
-    async fn submit(&self, name: &str, order: ScheduleOrder) -> Result<Option<InvocationId>, EngineError> {
+    async fn submit(&self, name: &str, command: ScheduleCommand) -> Result<Option<InvocationId>, EngineError> {
         check_name(name)?;
         let id = ScheduleId::of(name);
-        let order = ScheduleOrder { id: Bytes::copy_from_slice(&id.to_bytes()), ..order };
+        let command = ScheduleCommand { id: Bytes::copy_from_slice(&id.to_bytes()), ..command };
         let partition = self.router.partition_of(id.partition_key());
-        match self.router.order_in(partition, Body::Schedule(Box::new(order))).await? {
+        match self.router.propose_in(partition, Body::Schedule(Box::new(command))).await? {
             Answer::NotFound => Err(EngineError::UnknownSchedule { name: name.to_owned() }),
             Answer::Refused(failure) => Err(failure.into()),
             Answer::Done | Answer::Appended | Answer::AlreadyCompleted | Answer::Node(_) => Ok(None),

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use abide_host::Refusal;
-use abide_model::command::{Body, MetaAction, MetaOrder};
+use abide_model::command::{Body, MetaAction, MetaCommand};
 use abide_model::effect::Answer;
 use abide_model::id::{PartitionId, PartitionKey};
 use abide_model::level;
@@ -105,8 +105,8 @@ impl SubscriptionSources {
                 return Ok(row);
             }
             row.version += 1;
-            let order = MetaOrder::new(MetaAction::Subscriptions(Box::new(row.clone())));
-            match self.router.order_in(PartitionId::META, Body::Meta(order)).await? {
+            let command = MetaCommand::new(MetaAction::Subscriptions(Box::new(row.clone())));
+            match self.router.propose_in(PartitionId::META, Body::Meta(command)).await? {
                 Answer::Refused(failure) if failure.code == CONFLICT_STATUS && repeats < REPEATS_MAX => repeats += 1,
                 Answer::Refused(failure) => return Err(EngineError::from(failure).into()),
                 _ => return Ok(row),

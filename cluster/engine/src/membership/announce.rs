@@ -95,8 +95,8 @@ async fn announce_offer(engine: &Engine, node: NodeId, info: NodeInfo) -> Option
 /// Returns the refusal if the meta group finds this build too old.
 pub(crate) async fn announce_to_meta(engine: &Engine, node: NodeId, info: NodeInfo) -> Option<JoinError> {
     loop {
-        let order = AnnounceNode { node: node.0, info: Some(info.clone()) };
-        match meta(engine, MetaAction::Announce(order)).await {
+        let command = AnnounceNode { node: node.0, info: Some(info.clone()) };
+        match meta(engine, MetaAction::Announce(command)).await {
             Ok(Answer::Refused(failure)) if failure.has_code(BUILD_TOO_OLD) => {
                 return Some(too_old(&failure.message));
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use abide_macros::boxed;
 use abide_model::codec;
-use abide_model::command::{Body, MetaAction, MetaOrder, PlaceReplicas, RaiseFeatures, SetNodeState};
+use abide_model::command::{Body, MetaAction, MetaCommand, PlaceReplicas, RaiseFeatures, SetNodeState};
 use abide_model::effect::Answer;
 use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
 use abide_model::table::{NodeRow, NodeState};
@@ -59,8 +59,11 @@ pub async fn run(engine: Engine, sender: Arc<dyn FrameSender>, stop: Stop) {
 /// Ends the replacement of live nodes, because the mark would otherwise remove them at their next restart.
 async fn activate_returned(engine: &Engine, returned: Vec<NodeId>) {
     for node in returned {
-        let order = SetNodeState { node: node.0, state: NodeState::Active as i32 };
-        match engine.order_in(PartitionId::META, Body::Meta(MetaOrder::new(MetaAction::SetNodeState(order)))).await {
+        let command = SetNodeState { node: node.0, state: NodeState::Active as i32 };
+        match engine
+            .propose_in(PartitionId::META, Body::Meta(MetaCommand::new(MetaAction::SetNodeState(command))))
+            .await
+        {
             Ok(Answer::Done) => tracing::warn!(%node, "a replaced node is active again; drain it if it must leave"),
             result => tracing::debug!(%node, ?result, "the returned node is not active yet"),
         }
@@ -69,8 +72,11 @@ async fn activate_returned(engine: &Engine, returned: Vec<NodeId>) {
 
 async fn remove_replaced(engine: &Engine, wanted: &Wanted, seen: &Seen) {
     for node in replace::removable(wanted, seen) {
-        let order = SetNodeState { node: node.0, state: NodeState::Removed as i32 };
-        match engine.order_in(PartitionId::META, Body::Meta(MetaOrder::new(MetaAction::SetNodeState(order)))).await {
+        let command = SetNodeState { node: node.0, state: NodeState::Removed as i32 };
+        match engine
+            .propose_in(PartitionId::META, Body::Meta(MetaCommand::new(MetaAction::SetNodeState(command))))
+            .await
+        {
             Ok(Answer::Done) => tracing::info!(%node, "removed a replaced node"),
             result => tracing::debug!(%node, ?result, "the replaced node is not removed yet"),
         }
@@ -85,10 +91,10 @@ async fn renew(engine: &Engine) {
         let Some(next) = row.next_on(gone.node) else { continue };
         let replicas = row.wanted().map(|replica| if replica == gone { next } else { replica });
         let replicas = replicas.map(ReplicaId::to_u64).collect();
-        let order = PlaceReplicas { partition: partition.0, replicas, version: row.version };
+        let command = PlaceReplicas { partition: partition.0, replicas, version: row.version };
         tracing::info!(%partition, %gone, %next, "rebuilding replica");
-        let order = Body::Meta(MetaOrder::new(MetaAction::Place(order)));
-        if let Err(error) = engine.order_in(PartitionId::META, order).await {
+        let command = Body::Meta(MetaCommand::new(MetaAction::Place(command)));
+        if let Err(error) = engine.propose_in(PartitionId::META, command).await {
             tracing::debug!(%error, "the new replica is not placed yet");
         }
     }
@@ -96,9 +102,9 @@ async fn renew(engine: &Engine) {
 
 async fn execute(engine: &Engine, sender: &dyn FrameSender, action: Action, seen: &Seen) {
     match action {
-        Action::Meta(order) => {
+        Action::Meta(command) => {
             // A refused or lost step is planned again.
-            if let Err(error) = engine.order_in(PartitionId::META, Body::Meta(order)).await {
+            if let Err(error) = engine.propose_in(PartitionId::META, Body::Meta(command)).await {
                 tracing::debug!(%error, "placement step failed");
             }
         }
@@ -134,8 +140,8 @@ async fn raise_features(engine: &Engine, wanted: &Wanted, seen: &Seen) {
     let Some(level) = nodes().map(offered).min() else { return };
     let all_alive = nodes().all(|(node, _)| seen.alive.get(node).is_some_and(|of| of.alive));
     if level > wanted.cluster.features && all_alive {
-        let order = MetaOrder::new(MetaAction::RaiseFeatures(RaiseFeatures { level }));
-        if let Err(error) = engine.order_in(PartitionId::META, Body::Meta(order)).await {
+        let command = MetaCommand::new(MetaAction::RaiseFeatures(RaiseFeatures { level }));
+        if let Err(error) = engine.propose_in(PartitionId::META, Body::Meta(command)).await {
             tracing::debug!(%error, level, "features are not raised yet");
         }
     }

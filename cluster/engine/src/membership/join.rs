@@ -7,7 +7,7 @@ use std::time::Duration;
 use abide_host::Refusal;
 use abide_macros::boxed;
 use abide_model::codec;
-use abide_model::command::{Body, FoundCluster, JoinNode, MetaAction, MetaOrder, NodeInfo, SetSetting};
+use abide_model::command::{Body, FoundCluster, JoinNode, MetaAction, MetaCommand, NodeInfo, SetSetting};
 use abide_model::effect::Answer;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::level;
@@ -237,8 +237,8 @@ pub(crate) async fn admit_node(engine: &Engine, join: Join) -> Result<Joined, Re
         features: join.features,
         ..NodeInfo::default()
     };
-    let order = JoinNode { info: Some(info), partitions: 0 };
-    let node = match meta(engine, MetaAction::Join(order)).await.map_err(refusal_of)? {
+    let command = JoinNode { info: Some(info), partitions: 0 };
+    let node = match meta(engine, MetaAction::Join(command)).await.map_err(refusal_of)? {
         Answer::Node(node) => node,
         Answer::Refused(failure) => return Err(Refusal::Invalid(failure)),
         _ => return Err(Refusal::OutcomeUnknown),
@@ -282,7 +282,7 @@ async fn replace_predecessors(engine: &Engine, node: NodeId, join: &Join) -> Res
             return Err(Refusal::NotLeader);
         }
         tracing::warn!(%node, %dead, address = join.address, "an empty node replaces the dead member at its address");
-        meta(engine, replace::order(&cluster.wanted(), dead)).await.map_err(refusal_of)?;
+        meta(engine, replace::first_action(&cluster.wanted(), dead)).await.map_err(refusal_of)?;
     }
     Ok(())
 }
@@ -295,7 +295,7 @@ fn refusal_of(error: EngineError) -> Refusal {
 }
 
 pub(crate) async fn meta(engine: &Engine, action: MetaAction) -> Result<Answer, EngineError> {
-    engine.order_in(PartitionId::META, Body::Meta(MetaOrder::new(action))).await
+    engine.propose_in(PartitionId::META, Body::Meta(MetaCommand::new(action))).await
 }
 
 /// The first value of the setting [`abide_model::setting::PARTITION_BUILDS`].
@@ -316,9 +316,9 @@ pub async fn found(
     builds: PartitionBuilds,
 ) -> Result<(), EngineError> {
     let runs_one_build = builds == PartitionBuilds::One && info.features >= u32::from(level::ACTIVE_BUILDS);
-    let order =
+    let command =
         FoundCluster { cluster_id: cluster_id.to_owned(), partitions, node: 1, info: Some(info), runs_one_build };
-    let answer = meta(engine, MetaAction::Found(order)).await?;
+    let answer = meta(engine, MetaAction::Found(command)).await?;
     tracing::info!(?answer, "the cluster is founded");
     if answer == Answer::Done {
         // The driver answers before it publishes the tables.
@@ -327,7 +327,7 @@ pub async fn found(
     }
     let name = REPLICATION_FACTOR.name;
     let value = replication_factor.to_string();
-    // A node that was killed between the two orders finds its cluster without the setting.
+    // A node that was killed between the two commands finds its cluster without the setting.
     if value != REPLICATION_FACTOR.default && !engine.cluster().wanted().settings.contains_key(name) {
         meta(engine, MetaAction::SetSetting(SetSetting { name: name.to_owned(), value: Some(value) })).await?;
     }
@@ -431,23 +431,23 @@ mod tests {
             let founding = tokio::spawn(async move {
                 found(&engine, "c", 1, NodeInfo::default(), requested, PartitionBuilds::One).await
             });
-            let mut orders = Vec::new();
+            let mut commands = Vec::new();
             while !founding.is_finished() {
                 tokio::task::yield_now().await;
                 let Ok(Event::Query(query)) = events.events[0].try_recv() else { continue };
-                let Query::Control { body: Body::Meta(order), responder, .. } = *query else { panic!("no order") };
-                orders.extend(order.action);
+                let Query::Control { body: Body::Meta(command), responder, .. } = *query else { panic!("no order") };
+                commands.extend(command.action);
                 responder.send(Ok(Answer::Done)).unwrap();
                 if cluster.wanted().nodes.is_empty() {
                     cluster.set_wanted(Wanted { nodes: nodes(), ..Wanted::default() });
                 }
             }
             founding.await.unwrap().unwrap();
-            let set = orders.iter().find_map(|order| match order {
+            let set = commands.iter().find_map(|command| match command {
                 MetaAction::SetSetting(set) => set.value.as_deref(),
                 _ => None,
             });
-            assert_eq!(set, expected, "{orders:?}");
+            assert_eq!(set, expected, "{commands:?}");
         }
     }
 

@@ -15,9 +15,9 @@ use tokio::time::Instant;
 
 use crate::cluster::{Cluster, SILENCE_MAX};
 
-/// Returns the order that starts the replacement of `node`. Below feature level 13, it only drains the node.
+/// Returns the command that starts the replacement of `node`. Below feature level 13, it only drains the node.
 #[must_use]
-pub fn order(wanted: &Wanted, node: NodeId) -> MetaAction {
+pub fn first_action(wanted: &Wanted, node: NodeId) -> MetaAction {
     if has_marks(wanted) {
         MetaAction::ReplaceNode(node.0)
     } else {
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn replacement_below_level_13_uses_older_orders() {
         let (wanted, seen) = cluster(12, "b:1");
-        assert!(matches!(order(&wanted, NodeId(2)), MetaAction::SetNodeState(_)));
+        assert!(matches!(first_action(&wanted, NodeId(2)), MetaAction::SetNodeState(_)));
         assert_eq!(removable(&wanted, &seen), [NodeId(2)]);
         let (wanted, seen) = cluster(12, "c:1");
         assert_eq!(removable(&wanted, &seen), []);

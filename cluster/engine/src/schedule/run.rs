@@ -6,7 +6,7 @@ use abide_host::argument;
 use abide_host::trace::Tracer;
 use abide_host::transaction::TransactionPlan;
 use abide_model::command::{
-    Access, Body, CatchUp, Command, Invoke, Overlap, ScheduleAction, ScheduleDefinition, ScheduleFire, ScheduleOrder,
+    Access, Body, CatchUp, Command, Invoke, Overlap, ScheduleAction, ScheduleCommand, ScheduleDefinition, ScheduleFire,
 };
 use abide_model::id::{InvocationId, Millis, ScheduleId};
 use abide_model::level;
@@ -199,9 +199,9 @@ pub(crate) fn zone_offset(spec: &str, due: u64) -> Option<i32> {
     cron.offset_at(Millis(due))
 }
 
-pub(crate) fn order(id: ScheduleId, action: ScheduleAction, zone_offset: Option<i32>) -> Command {
+pub(crate) fn schedule_command(id: ScheduleId, action: ScheduleAction, zone_offset: Option<i32>) -> Command {
     let id = Bytes::copy_from_slice(&id.to_bytes());
-    Command::new(Body::Schedule(Box::new(ScheduleOrder {
+    Command::new(Body::Schedule(Box::new(ScheduleCommand {
         id,
         action: Some(action),
         edit: None,

@@ -42,11 +42,11 @@ fn deployments_are_read_again_only_after_a_change_or_without_a_count() {
         world.rows.put::<Cluster>(&(), &cluster);
         let row = DeploymentRow { uri: "http://a".into(), manifest: "{}".into(), ..DeploymentRow::default() };
         let deploy = MetaAction::Deploy(Deploy { id: "dp_a".into(), row: Some(row), after: None });
-        for order in [deploy, MetaAction::Undeploy(Undeploy { id: "dp_a".into() })] {
+        for command in [deploy, MetaAction::Undeploy(Undeploy { id: "dp_a".into() })] {
             let mut previous = world.wanted();
             previous.deployments.insert("only in memory".into(), DeploymentRow::default());
             assert_eq!(Wanted::read(&world.rows, &previous).unwrap().as_ref() == Some(&previous), features == 14);
-            world.order(order);
+            world.submit(command);
             assert_eq!(Wanted::read(&world.rows, &previous).unwrap(), Some(world.wanted()));
         }
     }
@@ -276,9 +276,9 @@ fn placement_order_distinguishes_new_replicas() {
     assert_eq!(world.place(P0, vec![1, 3]), Answer::Done);
     let row = world.row(P0);
     let nodes = [1, 2, 3].map(NodeId).into();
-    let order = crate::target::order(P0, &row, &nodes);
-    assert_eq!(order, PlaceReplicas { partition: 0, replicas: vec![1, 2, second(3).to_u64()], version: row.version });
-    assert_eq!(world.order(MetaAction::Place(order)), Answer::Done);
+    let command = crate::target::place(P0, &row, &nodes);
+    assert_eq!(command, PlaceReplicas { partition: 0, replicas: vec![1, 2, second(3).to_u64()], version: row.version });
+    assert_eq!(world.submit(MetaAction::Place(command)), Answer::Done);
     assert_eq!(world.row(P0).on(NodeId(2)), Some(second(2)));
 }
 

@@ -81,8 +81,8 @@ fn happen(world: &mut ModelCluster, event: ClusterEvent) {
         }
         ClusterEvent::Factor(factor) if factor <= 7 => world.set("replication_factor", factor),
         ClusterEvent::Pin(partition, node) if node <= nodes => {
-            let order = abide_model::command::PinLeader { partition, node };
-            let _ = world.order(abide_model::command::MetaAction::Pin(order));
+            let command = abide_model::command::PinLeader { partition, node };
+            let _ = world.submit(abide_model::command::MetaAction::Pin(command));
         }
         ClusterEvent::Place(partition, replicas) => {
             let _: Answer = world.place(PartitionId(partition), replicas);

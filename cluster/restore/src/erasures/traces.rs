@@ -170,10 +170,10 @@ async fn read_segment(cluster: &Repository, founded_at: u64, name: SegmentName) 
 /// A handler's erasure appears in the messages to the other partitions. With one partition, only its audit names it.
 fn add_erasures(body: Body, found: &mut Vec<Erasure>) {
     match body {
-        Body::Erasure(order) => {
+        Body::Erasure(command) => {
             // The machine refuses invalid keys.
-            found.extend(order.start.filter(|erasure| erasure.keys.fault().is_none()));
-            found.extend(order.audited.into_iter().map(|id| Erasure { id, ..Erasure::default() }));
+            found.extend(command.start.filter(|erasure| erasure.keys.fault().is_none()));
+            found.extend(command.audited.into_iter().map(|id| Erasure { id, ..Erasure::default() }));
         }
         Body::Deliver(delivery) => {
             for message in delivery.messages {

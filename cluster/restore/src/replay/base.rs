@@ -11,7 +11,7 @@ use abide_storage::{Overlay, StateStore, drop_rows, load_rows};
 use futures_util::TryStreamExt as _;
 
 use super::scratch::ScratchStore;
-use super::{ReplayObserver, ReplayOrder, ReplayProgress, ReplayStage, ReplayedGroup};
+use super::{LogReplayOptions, ReplayObserver, ReplayProgress, ReplayStage, ReplayedGroup};
 use crate::candidates::Candidates;
 use crate::{PassedOver, RestoreError, applied, error};
 
@@ -33,23 +33,23 @@ struct CutLoader<'a> {
 /// Loads the newest cut whose snapshots of the ordered partitions are sound.
 pub(super) async fn load(
     repository: &Repository,
-    order: ReplayOrder<'_>,
+    options: LogReplayOptions<'_>,
     observer: &mut dyn ReplayObserver,
 ) -> Result<LoadedCut, RestoreError> {
     let cuts = repository.cuts().await?;
-    let scratch = ScratchStore::create(order.folder)?;
+    let scratch = ScratchStore::create(options.folder)?;
     let progress = ReplayProgress { stage: ReplayStage::Loading, done: 0, total: 0 };
     let mut loader = CutLoader { repository, store: &scratch.store, observer, progress, passed: Vec::new() };
-    for cut in cuts.taken_by(order.from) {
-        let Some(mut groups) = loader.load_cut(cut, order.partitions).await? else { continue };
-        if order.partitions.contains(&PartitionId::META) {
-            let meta = loader.load_meta(cut, cuts.meta_time(order.from)).await?;
+    for cut in cuts.taken_by(options.from) {
+        let Some(mut groups) = loader.load_cut(cut, options.partitions).await? else { continue };
+        if options.partitions.contains(&PartitionId::META) {
+            let meta = loader.load_meta(cut, cuts.meta_time(options.from)).await?;
             groups.extend(meta.map(|meta| (PartitionId::META, meta)));
         }
         let passed = loader.passed;
         return Ok(LoadedCut { groups, cut: cut.clone(), passed, scratch });
     }
-    let earliest = cuts.next_time(order.from);
+    let earliest = cuts.next_time(options.from);
     Err(RestoreError::NoCut { earliest, passed: loader.passed })
 }
 

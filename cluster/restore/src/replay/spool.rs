@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 
 use super::base::{LoadedCut, shares_log};
-use super::{ReplayObserver, ReplayOrder, ReplayProgress, ReplayStage};
+use super::{LogReplayOptions, ReplayObserver, ReplayProgress, ReplayStage};
 use crate::{RestoreError, error};
 
 /// Segments in flight. Each has about 16 MiB at most.
@@ -173,12 +173,13 @@ impl LogSpool {
     pub(super) async fn download(
         repository: &Repository,
         base: &LoadedCut,
-        order: ReplayOrder<'_>,
+        options: LogReplayOptions<'_>,
         observer: &mut dyn ReplayObserver,
     ) -> Result<Self, RestoreError> {
-        let unusable = |source| error::temporary_file(order.folder, source);
-        let file = RunFile { file: tempfile::tempfile_in(order.folder).map_err(unusable)?, bytes: 0 };
-        let mut spool = Self { folder: order.folder.to_owned(), file, chains: BTreeMap::new(), holes: BTreeMap::new() };
+        let unusable = |source| error::temporary_file(options.folder, source);
+        let file = RunFile { file: tempfile::tempfile_in(options.folder).map_err(unusable)?, bytes: 0 };
+        let mut spool =
+            Self { folder: options.folder.to_owned(), file, chains: BTreeMap::new(), holes: BTreeMap::new() };
         let founded_at = base.cut.founded_at;
         if !base.cut.is_logged(&repository.gaps(founded_at).await?) {
             return Ok(spool);
@@ -187,13 +188,13 @@ impl LogSpool {
             let chain = RunChain::new(meta.index, meta.created_at, &mut spool.file).map_err(unusable)?;
             spool.chains.insert(meta.partition, chain);
         }
-        let oldest = spool.chains.values().map(|chain| chain.complete_at).min().unwrap_or(order.until);
+        let oldest = spool.chains.values().map(|chain| chain.complete_at).min().unwrap_or(options.until);
         let since = Millis(oldest.0.saturating_sub(LOG_SKEW_MS));
         let mut progress = ReplayProgress { stage: ReplayStage::Downloading, done: 0, total: 0 };
         'download: for hour in repository.log_hours(founded_at, since).await? {
             let mut names = repository.segments(founded_at, hour).await?;
             names.retain(|name| name.time >= since);
-            progress.total += names.iter().filter(|name| name.time <= order.until).count() as u64;
+            progress.total += names.iter().filter(|name| name.time <= options.until).count() as u64;
             let reads = stream::iter(names).map(|name| async move {
                 let segment = repository.segment(founded_at, &name).await;
                 (name.time, segment)
@@ -201,7 +202,7 @@ impl LogSpool {
             let mut reads = reads.buffered(DOWNLOADS_MAX);
             while let Some((time, segment)) = reads.next().await {
                 match segment {
-                    Ok(segment) => segment.runs.iter().try_for_each(|run| spool.add(run, time, order.until))?,
+                    Ok(segment) => segment.runs.iter().try_for_each(|run| spool.add(run, time, options.until))?,
                     Err(error) if error.is_about_snapshot() => {
                         for chain in spool.chains.values_mut().filter(|chain| chain.complete_at <= time) {
                             chain.damage.get_or_insert_with(|| error.to_string());
@@ -211,14 +212,14 @@ impl LogSpool {
                 }
                 progress.done = progress.total.min(progress.done + 1);
                 observer.progress(progress);
-                if spool.chains.values().all(|chain| chain.complete_at > order.until || chain.is_broken(time)) {
+                if spool.chains.values().all(|chain| chain.complete_at > options.until || chain.is_broken(time)) {
                     break 'download;
                 }
             }
         }
         for (partition, chain) in &spool.chains {
             // A damaged segment at the end of the log leaves no unlinked run.
-            if chain.complete_at < order.until && (!chain.unlinked.is_empty() || chain.damage.is_some()) {
+            if chain.complete_at < options.until && (!chain.unlinked.is_empty() || chain.damage.is_some()) {
                 let hole = LogHole { partition: *partition, after: chain.complete_at, damage: chain.damage.clone() };
                 spool.holes.insert(*partition, hole);
             }

@@ -6,23 +6,23 @@ use abide_model::id::{Millis, PartitionId};
 use abide_model::subscription::{DEFINITION_BYTES_MAX, KafkaClusterRow, SubscriptionRow, SubscriptionsRow};
 use abide_model::table::{AccessPolicy, Subscriptions, Table};
 use abide_model::view::View as _;
-use abide_restore::{ErasureDecision, RestoreOrder, restore};
+use abide_restore::{ErasureDecision, RestoreOptions, restore};
 use abide_snapshot::{LogGap, LogRun, Repository, Segment, SnapshotMeta};
 use bytes::Bytes;
 
 use super::{FOUNDED_AT, logged, record_erasure, refusal_at_startup, report, restore_as, save_all, token, upload};
-use crate::{Found, P0, P1, order, repository, row, save_as, snapshot_meta};
+use crate::{Found, P0, P1, options, repository, row, save_as, snapshot_meta};
 
 fn closed(revoked: &[&str]) -> (Bytes, Bytes) {
     let revoked = revoked.iter().map(|name| name.as_bytes().to_vec()).collect();
     row::<AccessPolicy>(&(), &AccessRow { required: true, revoked, ..AccessRow::default() })
 }
 
-async fn restored<T: Table<Key = ()>>(repository: &Repository, change: impl FnOnce(&mut RestoreOrder)) -> T::Value {
+async fn restored<T: Table<Key = ()>>(repository: &Repository, change: impl FnOnce(&mut RestoreOptions)) -> T::Value {
     let folder = tempfile::tempdir().unwrap();
-    let mut order = order(folder.path());
-    change(&mut order);
-    restore(repository, &order).await.unwrap();
+    let mut options = options(folder.path());
+    change(&mut options);
+    restore(repository, &options).await.unwrap();
     Found::open(folder.path()).view(PartitionId::META).get::<T>(&()).unwrap().expect("the row is restored")
 }
 
@@ -38,7 +38,7 @@ async fn hole_in_the_log_of_meta_alone_is_reported_and_refused_at_startup() {
     }
     repository.put_segment(&segment, Millis(14_000), 0).await.unwrap();
     for as_of in [None, Some(Millis(11_000)), Some(Millis(14_000))] {
-        let report = format!("{:?}", report(&repository, |order| order.as_of = as_of).await);
+        let report = format!("{:?}", report(&repository, |options| options.as_of = as_of).await);
         assert!(report.contains("the log of meta lacks entries"), "{report}");
     }
     assert!(refusal_at_startup(&repository).await.contains("missing or damaged"));
@@ -57,7 +57,7 @@ async fn moment_before_the_oldest_snapshot_of_meta_restores_that_snapshot() {
             save_as(&repository, meta, rows).await;
         }
         save_all(&repository, 30, 3, vec![token("a"), token("later")]).await;
-        assert_eq!(report(&repository, |order| order.as_of = Some(Millis(10_000))).await.tokens, ["a"]);
+        assert_eq!(report(&repository, |options| options.as_of = Some(Millis(10_000))).await.tokens, ["a"]);
     }
 }
 
@@ -65,7 +65,7 @@ async fn moment_before_the_oldest_snapshot_of_meta_restores_that_snapshot() {
 async fn moment_before_the_cluster_was_closed_restores_a_closed_one() {
     let repository = logged(Vec::new()).await;
     save_all(&repository, 20, 2, vec![closed(&[])]).await;
-    assert!(restored::<AccessPolicy>(&repository, |order| order.as_of = Some(Millis(10_000))).await.required);
+    assert!(restored::<AccessPolicy>(&repository, |options| options.as_of = Some(Millis(10_000))).await.required);
 }
 
 #[tokio::test]
@@ -76,7 +76,7 @@ async fn restrictions_of_a_child_hold_for_its_parent_unless_it_was_a_drill() {
     assert_eq!(report(&old, |_| {}).await.tokens, ["kept", "young"]);
     assert!(restored::<AccessPolicy>(&old, |_| {}).await.required);
     let drill = [("child".to_owned(), ErasureDecision::Ignore)].into();
-    assert_eq!(report(&old, |order| order.replay.other_clusters = drill).await.tokens, ["kept", "leaked", "young"]);
+    assert_eq!(report(&old, |options| options.replay.other_clusters = drill).await.tokens, ["kept", "leaked", "young"]);
 
     // Later revocations have displaced that of the leaked token.
     save_all(&child, 13, 3, vec![token("kept"), closed(&["other"; REVOKED_MAX])]).await;

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use abide_model::access::{AuditClass, AuditRow, TokenRow};
 use abide_model::codec;
 use abide_model::command::{Body, Command, Deliver, Entry, OutboxBody, OutboxMessage};
-use abide_model::erasure::{Erasure, ErasureId, ErasureMessage, ErasureOrder, ErasureRow, KeySelection};
+use abide_model::erasure::{Erasure, ErasureCommand, ErasureId, ErasureMessage, ErasureRow, KeySelection};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{AccessTokens, AuditEntries, Cluster, ClusterRow, Erasures};
 use abide_model::view::View as _;
 use abide_restore::{
-    CheckedPeriod, CopyOrder, ErasureDecision, ErasureScope, LogUse, ReplayOptions, Report, RestoreOrder,
+    CheckedPeriod, CopyOptions, ErasureDecision, ErasureScope, LogUse, ReplayOptions, Report, RestoreOptions,
     SavedErasures, UndoneErasures, copy, restore, resume, verify,
 };
 use abide_snapshot::{
@@ -22,7 +22,7 @@ use abide_snapshot::{
 use abide_storage::{DataDir, StateStore as _, load_rows};
 use bytes::Bytes;
 
-use super::{ErasureStage, Found, NOW, P0, P1, Rows, order, partitions_at, repository, row, save_as, snapshot_meta};
+use super::{ErasureStage, Found, NOW, P0, P1, Rows, options, partitions_at, repository, row, save_as, snapshot_meta};
 
 const FOUNDED_AT: u64 = 7;
 const GROUPS: [PartitionId; 3] = [P0, P1, PartitionId::META];
@@ -100,7 +100,8 @@ async fn save_erased(repository: &Repository, index: u64, cut: u64, id: ErasureI
 #[tokio::test]
 async fn unrecorded_erasure_in_the_log_is_repeated_beyond_a_damaged_segment() {
     let id = ErasureId::new(Millis(18_000), 1);
-    let by_operator = Body::Erasure(Box::new(ErasureOrder { start: Some(erasure_of(id)), ..ErasureOrder::default() }));
+    let by_operator =
+        Body::Erasure(Box::new(ErasureCommand { start: Some(erasure_of(id)), ..ErasureCommand::default() }));
     let message = ErasureMessage { erasure: erasure_of(id), ..ErasureMessage::default() };
     let messages = vec![OutboxMessage::new(OutboxBody::Erase(Box::new(message)))];
     let by_handler = Body::Deliver(Deliver { from: P0.0, first: 1, messages, cut: 0 });
@@ -109,7 +110,7 @@ async fn unrecorded_erasure_in_the_log_is_repeated_beyond_a_damaged_segment() {
         upload(&repository, 11..=20).await;
         log_command(&repository, 18, body).await;
         let damaged = damage(&repository, 16).await;
-        let early = |order: &mut RestoreOrder| order.as_of = Some(Millis(12_000));
+        let early = |options: &mut RestoreOptions| options.as_of = Some(Millis(12_000));
         let erasures = report(&repository, early).await.erasures;
         assert_eq!(erasures.repeated, [id]);
         assert!(erasures.damage.unwrap().contains(&damaged));
@@ -129,24 +130,24 @@ async fn unrecorded_erasure_only_in_a_cut_is_refused_unless_undone() {
     // The newest cut has forgotten the erasure.
     save_all(&repository, 8 * DAY_SECONDS, 3, Vec::new()).await;
     let folder = tempfile::tempdir().unwrap();
-    let early = RestoreOrder { as_of: Some(Millis(10_000)), ..order(folder.path()) };
+    let early = RestoreOptions { as_of: Some(Millis(10_000)), ..options(folder.path()) };
     let error = restore(&repository, &early).await.unwrap_err();
     assert!(error.code() == "RS014" && error.to_string().contains(&format!("--undo-erasure {id}")), "{error}");
     assert_eq!(folder.path().read_dir().unwrap().count(), 0);
 
-    let undone = report(&repository, |order| {
-        order.as_of = early.as_of;
-        order.replay.undone_erasures.ids.insert(id);
+    let undone = report(&repository, |options| {
+        options.as_of = early.as_of;
+        options.replay.undone_erasures.ids.insert(id);
     });
     assert!(undone.await.erasures.repeated.is_empty());
-    assert!(report(&repository, |order| order.as_of = Some(Millis(20_000))).await.erasures.repeated.is_empty());
+    assert!(report(&repository, |options| options.as_of = Some(Millis(20_000))).await.erasures.repeated.is_empty());
 }
 
-async fn report(repository: &Repository, change: impl FnOnce(&mut RestoreOrder)) -> Report {
+async fn report(repository: &Repository, change: impl FnOnce(&mut RestoreOptions)) -> Report {
     let folder = tempfile::tempdir().unwrap();
-    let mut order = order(folder.path());
-    change(&mut order);
-    restore(repository, &order).await.unwrap()
+    let mut options = options(folder.path());
+    change(&mut options);
+    restore(repository, &options).await.unwrap()
 }
 
 async fn checked(repository: &Repository) -> Vec<CheckedPeriod> {
@@ -168,7 +169,7 @@ async fn saved_folder_behind_the_log_neither_replaces_nor_hides_it() {
     assert_eq!(default.tokens, ["kept"]);
     assert_eq!(default.meta_created_at, Some(Millis(15_000)));
 
-    let newest = report(&repository, |order| order.newest_of_each = true).await;
+    let newest = report(&repository, |options| options.newest_of_each = true).await;
     assert!(newest.partitions.iter().all(|restored| restored.is_behind_log) && newest.tokens.is_empty());
     assert_eq!(newest.span().0, newest.partitions[0].log_time);
 }
@@ -179,20 +180,20 @@ async fn saved_folder_ahead_of_the_log_supplies_its_revocations() {
     upload(&repository, 11..=15).await;
     save_all(&repository, 20, 0, vec![token("kept")]).await;
     assert_eq!(report(&repository, |_| {}).await.tokens, ["kept"]);
-    assert!(!report(&repository, |order| order.newest_of_each = true).await.partitions[0].is_behind_log);
+    assert!(!report(&repository, |options| options.newest_of_each = true).await.partitions[0].is_behind_log);
 }
 
 #[tokio::test]
 async fn saved_folder_is_spared_the_erasures_of_earlier_foundings() {
     let folder = tempfile::tempdir().unwrap();
-    restore(&logged(vec![token("any")]).await, &order(folder.path())).await.unwrap();
+    restore(&logged(vec![token("any")]).await, &options(folder.path())).await.unwrap();
     let found = Found::open(folder.path());
     let cluster = ClusterRow { features: codec::features(), created_at: FOUNDED_AT + 1, ..ClusterRow::default() };
     load_rows(&*found.state, PartitionId::META.0, 0, [row::<Cluster>(&(), &cluster)]).unwrap();
     found.state.sync().unwrap();
     drop(found);
     let store = Arc::new(MemoryStore::default());
-    copy(store.clone(), &CopyOrder { data: folder.path().into(), allow_incomplete: false, now: NOW }).await.unwrap();
+    copy(store.clone(), &CopyOptions { data: folder.path().into(), allow_incomplete: false, now: NOW }).await.unwrap();
 
     let saved = Repository::open(store, "new").await.unwrap();
     record_erasure(&saved, FOUNDED_AT, 1, "undone").await;
@@ -208,7 +209,7 @@ async fn restore_as(parent: &Repository, id: &str) -> Repository {
 async fn restore_at(parent: &Repository, id: &str, began_at: Millis) -> Repository {
     let folder = tempfile::tempdir().unwrap();
     let replay = ReplayOptions { began_at, ..ReplayOptions::default() };
-    restore(parent, &RestoreOrder { cluster_id: id.into(), replay, ..order(folder.path()) }).await.unwrap();
+    restore(parent, &RestoreOptions { cluster_id: id.into(), replay, ..options(folder.path()) }).await.unwrap();
     let note = DataDir::restore_note(folder.path()).unwrap().unwrap();
     let child = Repository::open_or_create(Arc::clone(parent.store()), id, 2).await.unwrap();
     child.claim(&Timeline::from_stored(note.into()).unwrap()).await.unwrap();
@@ -224,7 +225,7 @@ async fn remove_folder(repository: &Repository, folder: &str) {
 async fn refusal(repository: &Repository) -> String {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
-    let error = restore(repository, &order(&data)).await.unwrap_err();
+    let error = restore(repository, &options(&data)).await.unwrap_err();
     assert!(error.code() == "RS014" && !data.exists(), "{error}");
     error.to_string()
 }
@@ -236,7 +237,7 @@ async fn refusal_at_startup(repository: &Repository) -> String {
 }
 
 async fn repeated_after(repository: &Repository, other: &str, decision: ErasureDecision) -> Vec<ErasureId> {
-    report(repository, |order| order.replay.other_clusters = [(other.to_owned(), decision)].into())
+    report(repository, |options| options.replay.other_clusters = [(other.to_owned(), decision)].into())
         .await
         .erasures
         .repeated
@@ -362,9 +363,9 @@ async fn repeated_erasure_removes_its_key_from_the_audit_log_under_each_name_of_
             .await;
     let id = record_erasure(&repository, FOUNDED_AT, 1, "ada").await;
     let folder = tempfile::tempdir().unwrap();
-    let mut order = order(folder.path());
-    order.replay.redactor = Some(redact);
-    restore(&repository, &order).await.unwrap();
+    let mut options = options(folder.path());
+    options.replay.redactor = Some(redact);
+    restore(&repository, &options).await.unwrap();
     let found = Found::open(folder.path());
     let meta = found.view(PartitionId::META);
     let path = |number: u64| meta.get::<AuditEntries>(&(AuditClass::Operation, number)).unwrap().unwrap().path;
@@ -375,10 +376,10 @@ async fn repeated_erasure_removes_its_key_from_the_audit_log_under_each_name_of_
 #[tokio::test]
 async fn unknown_undone_erasure_is_refused_before_the_folder_exists() {
     let folder = tempfile::tempdir().unwrap();
-    let mut order = order(&folder.path().join("data"));
-    order.replay.undone_erasures.ids.insert(ErasureId::new(NOW, 1));
-    assert_eq!(restore(&logged(Vec::new()).await, &order).await.unwrap_err().code(), "RS014");
-    assert!(!order.data.exists());
+    let mut options = options(&folder.path().join("data"));
+    options.replay.undone_erasures.ids.insert(ErasureId::new(NOW, 1));
+    assert_eq!(restore(&logged(Vec::new()).await, &options).await.unwrap_err().code(), "RS014");
+    assert!(!options.data.exists());
 }
 
 #[tokio::test]
@@ -441,8 +442,8 @@ async fn verify_reports_a_damaged_record_of_erasures() {
 
 async fn code_at(repository: &Repository, second: u64) -> Option<&'static str> {
     let folder = tempfile::tempdir().unwrap();
-    let order = RestoreOrder { as_of: Some(Millis(second * 1000)), ..order(folder.path()) };
-    restore(repository, &order).await.err().map(|error| error.code())
+    let options = RestoreOptions { as_of: Some(Millis(second * 1000)), ..options(folder.path()) };
+    restore(repository, &options).await.err().map(|error| error.code())
 }
 
 #[tokio::test]
@@ -485,7 +486,7 @@ async fn earlier_segment_from_a_clock_that_was_ahead_extends_no_restore() {
 async fn saved_folder_records_its_unsaved_erasures_beside_earlier_snapshots() {
     let repository = logged(vec![token("any")]).await;
     let folder = tempfile::tempdir().unwrap();
-    restore(&repository, &RestoreOrder { cluster_id: "old".into(), ..order(folder.path()) }).await.unwrap();
+    restore(&repository, &RestoreOptions { cluster_id: "old".into(), ..options(folder.path()) }).await.unwrap();
     let found = Found::open(folder.path());
     let cluster = ClusterRow { features: codec::features(), created_at: FOUNDED_AT, ..ClusterRow::default() };
     load_rows(&*found.state, PartitionId::META.0, 0, [row::<Cluster>(&(), &cluster)]).unwrap();
@@ -494,7 +495,7 @@ async fn saved_folder_records_its_unsaved_erasures_beside_earlier_snapshots() {
     let id = ErasureId::new(NOW, 1);
     let unsaved = ErasureBatch { erasures: vec![erasure_of(id)], ..ErasureBatch::default() };
     DataDir::write_unsaved_erasures(folder.path(), Some(&unsaved.to_stored())).unwrap();
-    let saving = CopyOrder { data: folder.path().into(), allow_incomplete: false, now: NOW };
+    let saving = CopyOptions { data: folder.path().into(), allow_incomplete: false, now: NOW };
     copy(Arc::clone(repository.store()), &saving).await.unwrap();
     assert_eq!(report(&repository, |_| {}).await.erasures.repeated, [id]);
 
@@ -512,9 +513,9 @@ async fn cut_from_a_clock_that_was_behind_serves_no_earlier_moment() {
         save_as(&repository, SnapshotMeta { founded_at: FOUNDED_AT, created_at: Millis(2_000), ..meta }, vec![]).await;
     }
     for log in [LogUse::Horizon, LogUse::Ignore] {
-        let earlier = report(&repository, |order| {
-            order.as_of = Some(Millis(12_000));
-            order.replay.log = log;
+        let earlier = report(&repository, |options| {
+            options.as_of = Some(Millis(12_000));
+            options.replay.log = log;
         });
         let earlier = earlier.await;
         assert!(earlier.cut == Some(1) && earlier.has_doubtful_date, "{earlier:?}");
@@ -543,7 +544,7 @@ async fn entry_beyond_the_horizon_is_reported_until_it_is_used() {
     segment.runs[0].read_at = 13_000;
     repository.put_segment(&segment, Millis(13_000), 0).await.unwrap();
     for (log, expected) in [(LogUse::Horizon, Some(Millis(12_000))), (LogUse::Everything, None)] {
-        let replayed = report(&repository, |order| order.replay.log = log).await.replayed.unwrap();
+        let replayed = report(&repository, |options| options.replay.log = log).await.replayed.unwrap();
         assert_eq!(replayed.unused_until, expected);
     }
 }

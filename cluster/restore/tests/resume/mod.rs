@@ -5,11 +5,11 @@ use std::sync::Arc;
 use abide_model::codec;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::{NodeRow, Nodes};
-use abide_restore::{ReplayOptions, RestoreOrder, restore, resume};
+use abide_restore::{ReplayOptions, RestoreOptions, restore, resume};
 use abide_snapshot::{Repository, Timeline};
 use abide_storage::{DataDir, PendingDataDir};
 
-use super::{P0, P1, order, repository, row, save, save_for};
+use super::{P0, P1, options, repository, row, save, save_for};
 
 async fn save_cut(repository: &Repository, cut: u64, nodes: u32) {
     let nodes = (1..=nodes).map(|node| row::<Nodes>(&NodeId(node), &NodeRow::default())).collect();
@@ -60,7 +60,7 @@ async fn resume_beside_a_copy_for_tests_is_refused() {
     let old = repository().await;
     save_cut(&old, 5, 1).await;
     let folder = tempfile::tempdir().unwrap();
-    restore(&old, &RestoreOrder { without_deployments: true, ..order(folder.path()) }).await.unwrap();
+    restore(&old, &RestoreOptions { without_deployments: true, ..options(folder.path()) }).await.unwrap();
     let note = DataDir::restore_note(folder.path()).unwrap().unwrap();
     let copy = Repository::open_or_create(Arc::clone(old.store()), "new", 2).await.unwrap();
     copy.claim(&Timeline::from_stored(note.into()).unwrap()).await.unwrap();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use abide_model::command::OutboxBody;
 use abide_model::erasure::Removal;
-use abide_model::feed::{FeedItemKind, FeedOrder, FeedScan, FeedScanEnd};
+use abide_model::feed::{FeedCommand, FeedItemKind, FeedScan, FeedScanEnd};
 use abide_model::index::IndexPhase;
 use abide_model::limits::NUMBERS_SKIPPED_MIN;
 use abide_model::table::{
@@ -65,8 +65,8 @@ impl DividedCluster {
     }
 }
 
-fn dividing(data: &Path) -> RestoreOrder {
-    RestoreOrder { partition_count: Some(CHILDREN), ..order(data) }
+fn dividing(data: &Path) -> RestoreOptions {
+    RestoreOptions { partition_count: Some(CHILDREN), ..options(data) }
 }
 
 fn values<T: Table>(partition: &Partition) -> Vec<T::Value> {
@@ -94,15 +94,15 @@ fn open_customer(partitions: &mut [Partition], key: &str) {
     propose(partitions, home, Body::Turn(first_turn(key, 1_000)));
 }
 
-fn order_everywhere(partitions: &mut [Partition], body: &Body) {
+fn apply_everywhere(partitions: &mut [Partition], body: &Body) {
     for id in [P0, P1] {
         propose(partitions, id, body.clone());
     }
     run_until_idle(partitions);
 }
 
-fn feed_order() -> Body {
-    Body::Feed(FeedOrder { service: "Customer".into(), drops: false, ..FeedOrder::default() })
+fn feed_command() -> Body {
+    Body::Feed(FeedCommand { service: "Customer".into(), drops: false, ..FeedCommand::default() })
 }
 
 /// Returns the keys of a whole pass over the feed, which must report no removal.
@@ -123,11 +123,12 @@ async fn invalid_order_is_refused_before_the_folder_exists() {
     let repository = repository().await;
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
-    let counts = [0, 1, 3, 1_024, u32::MAX].map(|count| RestoreOrder { partition_count: Some(count), ..order(&data) });
-    let kept_id = RestoreOrder { cluster_id: "old".into(), ..dividing(&data) };
-    let left_out = RestoreOrder { without: [P0].into(), ..dividing(&data) };
-    for order in counts.into_iter().chain([kept_id, left_out]) {
-        assert_eq!(restore(&repository, &order).await.unwrap_err().code(), "RS009", "{order:?}");
+    let counts =
+        [0, 1, 3, 1_024, u32::MAX].map(|count| RestoreOptions { partition_count: Some(count), ..options(&data) });
+    let kept_id = RestoreOptions { cluster_id: "old".into(), ..dividing(&data) };
+    let left_out = RestoreOptions { without: [P0].into(), ..dividing(&data) };
+    for options in counts.into_iter().chain([kept_id, left_out]) {
+        assert_eq!(restore(&repository, &options).await.unwrap_err().code(), "RS009", "{options:?}");
         assert!(!data.exists());
     }
 }
@@ -218,9 +219,9 @@ async fn backfills_in_progress_finish_with_all_objects_and_unusual_keys() {
     let counted = IndexDefinition { is_counted: true, ..index("counted", &["visits", "absent"]) };
     let unique = IndexDefinition { is_unique: true, ..index("unique", &["visits"]) };
     for index in [counted, unique] {
-        order_everywhere(&mut saved, &Body::Index(Box::new(IndexOrder::adding(index, IndexOrigin::Code))));
+        apply_everywhere(&mut saved, &Body::Index(Box::new(IndexCommand::adding(index, IndexOrigin::Code))));
     }
-    order_everywhere(&mut saved, &feed_order());
+    apply_everywhere(&mut saved, &feed_command());
     assert!(saved.iter().flat_map(values::<IndexDefinitions>).all(|row| row.phase() == IndexPhase::Building));
 
     let mut cluster = DividedCluster::continuing(&mut saved).await;
@@ -242,7 +243,7 @@ async fn backfills_in_progress_finish_with_all_objects_and_unusual_keys() {
 #[tokio::test]
 async fn feed_of_keys_that_return_after_their_erasure_reports_no_removal() {
     let mut saved = partitions_at(ErasureStage::Before);
-    order_everywhere(&mut saved, &feed_order());
+    apply_everywhere(&mut saved, &feed_command());
     start_erasure(&mut saved);
     run_until_idle(&mut saved);
     let mut cluster = DividedCluster::continuing(&mut saved).await;

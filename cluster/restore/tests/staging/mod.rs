@@ -6,10 +6,10 @@ use abide_model::id::{InvocationId, PartitionId, PartitionKey};
 use abide_model::level;
 use abide_model::table::{Applied, Direction, Holds, Invocations, Outbox};
 use abide_model::view::View as _;
-use abide_restore::{RestoreOrder, restore};
+use abide_restore::{RestoreOptions, restore};
 use abide_storage::DataDir;
 
-use super::{Found, P0, P1, order, repository, row, save, sequences};
+use super::{Found, P0, P1, options, repository, row, save, sequences};
 
 #[tokio::test]
 async fn copy_of_an_older_level_holds_messages_in_flight_and_refuses_older_builds() {
@@ -27,7 +27,7 @@ async fn copy_of_an_older_level_holds_messages_in_flight_and_refuses_older_build
     save(&repository, P0, 10, 13, vec![row::<Outbox>(&(P1, 1), &message), sequences(Direction::Sent, P1, 1)]).await;
     save(&repository, P1, 10, 13, vec![]).await;
     let folder = tempfile::tempdir().unwrap();
-    restore(&repository, &RestoreOrder { cluster_id: "cl_copy_1".into(), ..order(folder.path()) }).await.unwrap();
+    restore(&repository, &RestoreOptions { cluster_id: "cl_copy_1".into(), ..options(folder.path()) }).await.unwrap();
 
     assert_eq!(DataDir::peek_identity(folder.path()).unwrap().unwrap().format, u32::from(level::HOLDS));
     let mut found = Found::open(folder.path());

@@ -6,7 +6,7 @@ use abide_engine::engine::Engine;
 use abide_engine::membership::controller::send_group_change;
 use abide_engine::request::EngineError;
 use abide_engine::transport::Transport;
-use abide_model::command::{Body as Order, MetaAction, MetaOrder};
+use abide_model::command::{Body as Order, MetaAction, MetaCommand};
 use abide_model::effect::Answer;
 use abide_model::id::{NodeId, PartitionId};
 
@@ -17,8 +17,8 @@ pub(crate) trait ClusterControl: Clone + Send + Sync + 'static {
     fn stored_name<'a>(&'a self, service: &'a str) -> &'a str {
         service
     }
-    /// Sends an order to the meta group.
-    fn order(&self, action: MetaAction) -> impl Future<Output = Result<Answer, EngineError>> + Send;
+    /// Sends a command to the meta group.
+    fn propose(&self, action: MetaAction) -> impl Future<Output = Result<Answer, EngineError>> + Send;
     /// Sends a group change to a leader. The message may be lost.
     fn change_group(&self, leader: NodeId, change: GroupChange);
 }
@@ -38,8 +38,8 @@ impl ClusterControl for NodeControl {
         self.engine.registry().stored_name(service)
     }
 
-    fn order(&self, action: MetaAction) -> impl Future<Output = Result<Answer, EngineError>> + Send {
-        self.engine.order_in(PartitionId::META, Order::Meta(MetaOrder::new(action)))
+    fn propose(&self, action: MetaAction) -> impl Future<Output = Result<Answer, EngineError>> + Send {
+        self.engine.propose_in(PartitionId::META, Order::Meta(MetaCommand::new(action)))
     }
 
     fn change_group(&self, leader: NodeId, change: GroupChange) {

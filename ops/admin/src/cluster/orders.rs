@@ -38,7 +38,7 @@ async fn submit<H: ClusterControl>(control: &H, action: MetaAction) -> Result<()
     let mut left = ATTEMPTS;
     loop {
         left -= 1;
-        match control.order(action.clone()).await {
+        match control.propose(action.clone()).await {
             Ok(Answer::Refused(failure)) => return Err(AdminError::refused(&failure)),
             Ok(_) => return Ok(()),
             Err(EngineError::Refused(Refusal::OutcomeUnknown | Refusal::Interrupted)) if left > 0 => {}

@@ -58,8 +58,8 @@ async fn store(
     value: Option<String>,
 ) -> Result<(), AdminError> {
     let name = subject.setting();
-    let order = MetaAction::SetSetting(SetSetting { name: name.clone(), value: value.clone() });
-    orders::apply(control, order, |wanted| wanted.settings.get(&name) == value.as_ref()).await
+    let command = MetaAction::SetSetting(SetSetting { name: name.clone(), value: value.clone() });
+    orders::apply(control, command, |wanted| wanted.settings.get(&name) == value.as_ref()).await
 }
 
 fn find(control: &impl ClusterControl, subject: QuotaSubject<'_>) -> Result<Quota, AdminError> {

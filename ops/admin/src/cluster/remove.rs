@@ -98,7 +98,7 @@ async fn replace<H: ClusterControl>(State(control): State<H>, Path(id): Path<Str
             let shows = |wanted: &abide_placement::Wanted| {
                 wanted.nodes.get(&node).is_some_and(|row| row.state() != NodeState::Active)
             };
-            orders::apply(&control, membership::replace::order(&view.wanted, node), shows).await?;
+            orders::apply(&control, membership::replace::first_action(&view.wanted, node), shows).await?;
         }
     }
     let view = ClusterView::of(control.cluster());
@@ -158,11 +158,11 @@ async fn abandon<H: ClusterControl>(control: &H, node: NodeId) -> Result<(), Adm
                     "{node} cannot be removed: it has the only replica of {partition}"
                 )));
             }
-            let order = MetaAction::Place(PlaceReplicas { partition: partition.0, replicas, version });
+            let command = MetaAction::Place(PlaceReplicas { partition: partition.0, replicas, version });
             let shows = |wanted: &abide_placement::Wanted| {
                 wanted.placements.get(partition).is_some_and(|row| row.version > version)
             };
-            match orders::apply(control, order, shows).await {
+            match orders::apply(control, command, shows).await {
                 Ok(()) => {}
                 // The placement changed concurrently.
                 Err(error) if error.status == StatusCode::CONFLICT => refused = Some(error),

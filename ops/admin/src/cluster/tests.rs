@@ -45,7 +45,7 @@ impl ClusterControl for FakeNode {
         &self.cluster
     }
 
-    async fn order(&self, action: MetaAction) -> Result<Answer, EngineError> {
+    async fn propose(&self, action: MetaAction) -> Result<Answer, EngineError> {
         if let Some(error) = self.errors.lock().unwrap().pop_front() {
             return Err(error.into());
         }

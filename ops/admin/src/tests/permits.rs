@@ -264,7 +264,7 @@ async fn permit_whose_release_a_restore_has_lost_is_freed() {
     let applied = async || api.headless.as_ref().unwrap().applied(home);
     let before = applied().await;
     tokio::select! {
-        _ = api.engine.order_in(home, command::Body::Deliver(delivery)) => {}
+        _ = api.engine.propose_in(home, command::Body::Deliver(delivery)) => {}
         _ = until(applied, |index| *index > before) => {}
     }
     go(&api, holder).await;

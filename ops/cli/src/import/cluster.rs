@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use abide_api::SettingBody;
-use abide_model::import::{ITEMS_PER_ORDER_MAX, ImportAction, ImportItem, ImportOrder, ImportPage};
+use abide_model::import::{ITEMS_PER_ORDER_MAX, ImportAction, ImportCommand, ImportItem, ImportPage};
 use abide_model::setting::{IMPORTED_IDS, ON};
 use bytes::Bytes;
 use prost::Message as _;
@@ -22,14 +22,14 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 pub(super) struct Destination<'a> {
     context: &'a CliContext,
-    batch: ImportOrder,
+    batch: ImportCommand,
     batch_bytes: usize,
     has_enabled_aliases: bool,
 }
 
 impl<'a> Destination<'a> {
     pub(super) fn new(context: &'a CliContext) -> Self {
-        Self { context, batch: ImportOrder::default(), batch_bytes: 0, has_enabled_aliases: false }
+        Self { context, batch: ImportCommand::default(), batch_bytes: 0, has_enabled_aliases: false }
     }
 
     /// Items for one key take effect in the order of these calls.
@@ -55,13 +55,13 @@ impl<'a> Destination<'a> {
         }
         // An alias lies in another partition than its call, and a later run does not copy that call again.
         for items in [aliases, others].into_iter().filter(|items| !items.is_empty()) {
-            self.exchange(&Method::POST, &Path::of(["imports"]), &ImportOrder { items }.encode_to_vec())?;
+            self.exchange(&Method::POST, &Path::of(["imports"]), &ImportCommand { items }.encode_to_vec())?;
         }
         Ok(())
     }
 
     /// Removes the items that are not sent yet.
-    pub(super) fn take(&mut self) -> ImportOrder {
+    pub(super) fn take(&mut self) -> ImportCommand {
         self.batch_bytes = 0;
         std::mem::take(&mut self.batch)
     }

@@ -13,7 +13,7 @@ use self::requests::{RepairOutcome, RepairSender};
 use super::past::ObjectSelection;
 use super::past::cause::{OPERATIONS, RESTORE};
 use super::past::crossing::{LinkKind, ObjectLink};
-use super::past::plan::{CountedList, LISTED_MAX, RepairOrder, RepairPlan, RepairPlanner};
+use super::past::plan::{CountedList, LISTED_MAX, RepairOptions, RepairPlan, RepairPlanner};
 use super::progress::ProgressBar;
 use super::source::{PastSource, SourceArgs, SourcePurpose, wait_for_upload};
 use crate::api::Path;
@@ -147,7 +147,7 @@ async fn repair(context: &CliContext, args: &RepairArgs, described: &Service) ->
     // `abide pause` spells a handler with its service.
     let qualifier = format!("{}/", args.service);
     let changed_by = args.changed_by.as_deref().map(|name| name.strip_prefix(&qualifier).unwrap_or(name));
-    let order = RepairOrder {
+    let options = RepairOptions {
         selection: ObjectSelection { service, key, is_prefix: args.key.is_none() },
         as_of: args.as_of.at,
         changed_by: changed_by.map(str::to_owned),
@@ -156,9 +156,9 @@ async fn repair(context: &CliContext, args: &RepairArgs, described: &Service) ->
     };
     let bar = ProgressBar::new();
     let progress = |progress| bar.show_replay(progress);
-    let earlier = log.at(&order.selection, order.as_of, &progress).await?;
-    let sender = RepairSender { context, order: &order, earlier: &earlier, bar: &bar };
-    let mut planner = RepairPlanner::replay(&log, &order, &earlier, log_end, &progress).await?;
+    let earlier = log.at(&options.selection, options.as_of, &progress).await?;
+    let sender = RepairSender { context, options: &options, earlier: &earlier, bar: &bar };
+    let mut planner = RepairPlanner::replay(&log, &options, &earlier, log_end, &progress).await?;
     // The log may know a handler that the node has lost.
     if let Some(name) = changed_by.filter(|_| !planner.has_selected_change()) {
         require_handler(described, name)?;
@@ -181,7 +181,7 @@ async fn repair(context: &CliContext, args: &RepairArgs, described: &Service) ->
         cluster_time = upload.cluster_time;
     }
     let waited_at = Instant::now();
-    let (plan, planned) = planner.finish(candidates, log.erasures(order.as_of, |_| true).await?)?;
+    let (plan, planned) = planner.finish(candidates, log.erasures(options.as_of, |_| true).await?)?;
     bar.clear();
     let remaining = plan.restore.count + plan.left_out();
     let mut report = RepairReport { plan, outcome: RepairOutcome::default(), remaining, undo: None };

@@ -3,7 +3,7 @@
 use abide::prelude::*;
 use abide::testing::World;
 use abide::{Limit, Registry};
-use abide_model::command::{Body, MetaAction, MetaOrder, SetSetting};
+use abide_model::command::{Body, MetaAction, MetaCommand, SetSetting};
 use abide_model::hold::HoldScope;
 use abide_model::id::{InvocationId, PartitionId};
 
@@ -51,8 +51,8 @@ fn registry() -> Registry {
 }
 
 async fn limit_state(trio: &Trio, bytes: u64) {
-    let order = MetaAction::SetSetting(SetSetting { name: "state_bytes_max".into(), value: Some(bytes.to_string()) });
-    trio.engine(0).await.order_in(PartitionId::META, Body::Meta(MetaOrder::new(order))).await.unwrap();
+    let command = MetaAction::SetSetting(SetSetting { name: "state_bytes_max".into(), value: Some(bytes.to_string()) });
+    trio.engine(0).await.propose_in(PartitionId::META, Body::Meta(MetaCommand::new(command))).await.unwrap();
     trio.advance(SECOND).await;
 }
 

@@ -14,7 +14,7 @@ use abide_model::table::{
 };
 use abide_model::view::{RawView, ReadError, View as _};
 use abide_partition::{Input, Output, Partition, PartitionSettings};
-use abide_restore::{FillOrder, Filled, Gap, Report, RestoreError, fill};
+use abide_restore::{FillOptions, Filled, Gap, Report, RestoreError, fill};
 use abide_snapshot::{MemoryStore, PointerMove, Repository, SnapshotMeta};
 use abide_storage::{LogBatch, LogStore as _, MemLog, MemState, Overlay, StateStore as _};
 use bytes::Bytes;
@@ -53,9 +53,9 @@ pub(super) async fn save_cut(cut: &[&Capture], omitted_tables: &[u8]) -> Check<R
     Ok(repository)
 }
 
-/// Returns the order to restore the newest cut.
-pub(crate) fn fill_order(cluster_id: &str) -> FillOrder {
-    FillOrder {
+/// Returns the options to restore the newest cut.
+pub(crate) fn fill_options(cluster_id: &str) -> FillOptions {
+    FillOptions {
         as_of: None,
         newest_of_each: false,
         cluster_id: cluster_id.to_owned(),
@@ -95,10 +95,10 @@ pub(super) async fn rehearse(
     let cut = bucket.newest_whole_cut(history.partition_count).filter(|_| !newest_of_each);
     let expected: Vec<_> = (0..history.partition_count).map(|p| bucket.newest_sound(p, cut)).collect();
     let store = Arc::new(MemState::new());
-    let mut order = FillOrder { newest_of_each, ..fill_order(cluster_id) };
+    let mut options = FillOptions { newest_of_each, ..fill_options(cluster_id) };
     // The rows must equal those of the snapshots. The mixed workload checks the repetition of later erasures.
-    order.replay.undone_erasures.all = true;
-    let Filled { log, report, .. } = match fill(&repository, &order, store.clone()).await {
+    options.replay.undone_erasures.all = true;
+    let Filled { log, report, .. } = match fill(&repository, &options, store.clone()).await {
         Ok(filled) => filled,
         Err(RestoreError::NothingSound { partition, .. }) if expected[partition.0 as usize].is_none() => {
             return Ok(Vec::new());
@@ -124,7 +124,7 @@ pub(super) async fn rehearse(
     disk.commit(&LogBatch { writes: log, sync: true }).map_err(stopped)?;
     store.sync().map_err(stopped)?;
     let partitions = start(history, disk, &store)?;
-    Ok(if order.cluster_id == CLUSTER { partitions } else { Vec::new() })
+    Ok(if options.cluster_id == CLUSTER { partitions } else { Vec::new() })
 }
 
 /// Checks that the first snapshot after a restore supersedes all earlier ones of the cluster.

@@ -10,12 +10,12 @@ use abide_model::id::{InvocationId, PartitionId};
 use abide_model::table::{Invocations, Prepared, Status, Table as _};
 use abide_model::view::RawView;
 use abide_partition::Partition;
-use abide_restore::{FillOrder, fill};
+use abide_restore::{FillOptions, fill};
 use abide_storage::{LogBatch, LogStore as _, MemLog, MemState, StateStore as _};
 use tokio::time::{Instant, sleep};
 
 use super::Capture;
-use super::restore::{fill_order, save_cut, whole_cuts};
+use super::restore::{fill_options, save_cut, whole_cuts};
 use crate::app::member::new::Member;
 use crate::app::wallet::Wallet;
 use crate::canary::Canary;
@@ -98,9 +98,9 @@ pub(super) fn run_busiest_cut(scenario: Scenario, captures: &[Capture], counts: 
         let deadline = Instant::now() + Duration::from_millis(scenario.calm_ms);
         loop {
             let orders = std::mem::take(&mut hooks.lock().orders);
-            for (id, order) in orders {
+            for (id, options) in orders {
                 // The next check finds the transaction again if this order fails.
-                let _ = cluster.with_engine(place, |engine| async move { engine.control(id, order).await }).await;
+                let _ = cluster.with_engine(place, |engine| async move { engine.control(id, options).await }).await;
             }
             sleep(POLL_INTERVAL).await;
             let verdict = hooks.lock().verdict.take().unwrap_or_else(|| Err(stopped("the node does not run")));
@@ -123,9 +123,9 @@ async fn restore_onto(
 ) -> Check {
     let omitted = scenario.has(Canary::OmitPrepared).then_some(Prepared::TAG);
     let repository = save_cut(cut, omitted.as_slice()).await?;
-    let order = FillOrder { partition_count: Some(partition_count), ..fill_order("resumed") };
+    let options = FillOptions { partition_count: Some(partition_count), ..fill_options("resumed") };
     let state = Arc::new(machine.state);
-    let filled = fill(&repository, &order, state.clone()).await.map_err(stopped)?;
+    let filled = fill(&repository, &options, state.clone()).await.map_err(stopped)?;
     state.sync().map_err(stopped)?;
     machine.log.commit(&LogBatch { writes: filled.log, sync: true }).map_err(stopped)
 }

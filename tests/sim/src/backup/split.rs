@@ -9,12 +9,12 @@ use abide_model::permit::LimitId;
 use abide_model::table::{self, Expiry, ExpiryKey, Table};
 use abide_model::testing::MemoryView;
 use abide_model::view::RowKey;
-use abide_restore::{FillOrder, fill};
+use abide_restore::{FillOptions, fill};
 use abide_storage::{MemState, Overlay};
 use bytes::Bytes;
 
 use super::Capture;
-use super::restore::{fill_order, rows, save_cut, whole_cuts};
+use super::restore::{fill_options, rows, save_cut, whole_cuts};
 use crate::canary::Canary;
 use crate::counts::EventCounts;
 use crate::history::CommitHistory;
@@ -74,10 +74,10 @@ pub(super) async fn check_cuts(
 
 async fn divide(cut: &[&Capture], omitted_tables: &[u8], partition_count: u32) -> Check<Vec<DividedPartition>> {
     let store = Arc::new(MemState::new());
-    let mut order = FillOrder { partition_count: Some(partition_count), ..fill_order("divided") };
+    let mut options = FillOptions { partition_count: Some(partition_count), ..fill_options("divided") };
     // The omitted messages may include those of an erasure, which the restore would report as lost.
-    order.replay.undone_erasures.all = !omitted_tables.is_empty();
-    let filled = fill(&save_cut(cut, omitted_tables).await?, &order, store.clone()).await;
+    options.replay.undone_erasures.all = !omitted_tables.is_empty();
+    let filled = fill(&save_cut(cut, omitted_tables).await?, &options, store.clone()).await;
     filled.map_err(|error| Invariant::I24Restored.violation(error))?;
     let read = |number| {
         let rows = rows(&Overlay::new(number, store.clone())).map_err(stopped)?;

@@ -40,8 +40,8 @@ fn disks_lost_during_the_join_leave_no_member() {
             features: abide_model::codec::features(),
             ..NodeInfo::default()
         };
-        let join = Body::Meta(MetaOrder::new(MetaAction::Join(JoinNode { info: Some(info), partitions: 0 })));
-        let answer = cluster.with_engine(0, |engine| async move { engine.order_in(PartitionId::META, join).await });
+        let join = Body::Meta(MetaCommand::new(MetaAction::Join(JoinNode { info: Some(info), partitions: 0 })));
+        let answer = cluster.with_engine(0, |engine| async move { engine.propose_in(PartitionId::META, join).await });
         assert!(matches!(answer.await, Ok(Ok(Answer::Node(NodeId(4))))));
         cluster.add(Duration::ZERO);
         until("the lost member is removed", || state(cluster, 4) == Some(NodeState::Removed)).await;

@@ -7,14 +7,14 @@ use std::time::Duration;
 use abide::testing::cluster::hooks::ClusterHooks;
 use abide::testing::cluster::{CLUSTER_ID, ClusterPlan, SimulatedCluster, now};
 use abide_model::id::Millis;
-use abide_restore::{FillOrder, Report, fill};
+use abide_restore::{FillOptions, Report, fill};
 use abide_snapshot::{LogRange, MemoryStore, Repository, SnapshotError};
 use abide_storage::{LogBatch, LogStore as _, MemLog, MemState, StateStore as _};
 use promises::history::{BinderAction, ClientOperation};
 use promises::{RestoredMoment, RoundPlan};
 
 use super::{MixedRun, registry};
-use crate::backup::fill_order;
+use crate::backup::fill_options;
 use crate::canary::Canary;
 use crate::monitor::Monitor;
 use crate::rng::Rng;
@@ -106,20 +106,20 @@ impl FinishedRound {
     pub(super) fn check_restore(&self, scenario: Scenario, monitor: &Monitor, folder: &Path) -> Check {
         let mut rng = Rng::stream(scenario.seed, "moment");
         let partitions = scenario.partition_count * rng.pick(&[1, 1, 1, 2, 3]);
-        let mut order = FillOrder {
+        let mut options = FillOptions {
             as_of: (!rng.chance(1_500)).then(|| self.pick_moment(&mut rng)),
             partition_count: Some(partitions),
             spool_folder: folder.to_owned(),
-            ..fill_order("restored")
+            ..fill_options("restored")
         };
         // Later erasures excuse most losses on their keys, so half of the restores undo them.
-        order.replay.undone_erasures.all = rng.chance(5_000);
+        options.replay.undone_erasures.all = rng.chance(5_000);
         // Erasures are rare, so a random moment seldom has data that one of them removes.
         if (rng.chance(2_000) || scenario.has(Canary::LoseErasures))
             && let Some(time) = self.pick_moment_before_erasure(&mut rng)
         {
-            order.as_of = Some(time);
-            order.replay.undone_erasures.all = false;
+            options.as_of = Some(time);
+            options.replay.undone_erasures.all = false;
         }
         // One node often leads all partitions, so the nodes' own clocks rarely test the rules for messages.
         let is_backdated = scenario.partition_count > 1 && rng.chance(4_000);
@@ -139,12 +139,12 @@ impl FinishedRound {
             cluster.kill(place);
             let (mut log, state) = std::mem::take(&mut *hooks.0.lock().unwrap_or_else(PoisonError::into_inner));
             let state = Arc::new(state);
-            let filled = fill(&self.log.repository, &order, state.clone()).await.map_err(wrong_restore)?;
+            let filled = fill(&self.log.repository, &options, state.clone()).await.map_err(wrong_restore)?;
             state.sync().map_err(stopped)?;
             log.commit(&LogBatch { writes: filled.log, sync: true }).map_err(stopped)?;
             cluster.start(place);
-            let until = self.check_report(&order, &filled.report, monitor)?;
-            let mut moment = self.moment(scenario, &order, until, restored_at);
+            let until = self.check_report(&options, &filled.report, monitor)?;
+            let mut moment = self.moment(scenario, &options, until, restored_at);
             if is_backdated {
                 moment.empty_after += Duration::from_millis(BACKDATING_MS);
             }
@@ -152,7 +152,7 @@ impl FinishedRound {
             let restored = MixedRun { scenario, cluster: &cluster, monitor };
             super::check_history(&self.plan.audit_restore(&restored, &self.history, moment).await)
         });
-        let time = order.as_of.map_or("the end".into(), |time| format!("{} ms", self.in_round(time).as_millis()));
+        let time = options.as_of.map_or("the end".into(), |time| format!("{} ms", self.in_round(time).as_millis()));
         verdict.map_err(|found| wrong_restore(format!("{time}, in {partitions} partitions: {}", found.text)))
     }
 
@@ -184,20 +184,21 @@ impl FinishedRound {
     }
 
     /// Returns the time through which the restore claims to have every change.
-    fn check_report(&self, order: &FillOrder, report: &Report, monitor: &Monitor) -> Check<Millis> {
+    fn check_report(&self, options: &FillOptions, report: &Report, monitor: &Monitor) -> Check<Millis> {
         let expect =
             |is_true: bool, text: &str| check(is_true, Invariant::I24Restored, || format!("{text}: {report:?}"));
         expect(report.gaps.is_empty(), "the partitions disagree on messages")?;
         let until = report.span().0;
         // A range whose log has not reached its cut yet consists of that cut alone.
-        let listed =
-            order.as_of.filter(|time| self.log.ranges.iter().all(|range| range.until != *time || range.from != *time));
+        let listed = options
+            .as_of
+            .filter(|time| self.log.ranges.iter().all(|range| range.until != *time || range.from != *time));
         expect(until >= listed.unwrap_or_default(), "the restore ends before a listed moment")?;
-        expect(order.as_of.is_some() || until >= self.log.horizon(), "the restore ends before the horizon")?;
+        expect(options.as_of.is_some() || until >= self.log.horizon(), "the restore ends before the horizon")?;
         let counts = &mut monitor.lock().counts;
         counts.count("restored moments");
         counts.add("restored moments of storms", (until < self.calm_at).into());
-        counts.add("restored ends", order.as_of.is_none().into());
+        counts.add("restored ends", options.as_of.is_none().into());
         counts.add("divided moments", (report.partition_count as usize > report.partitions.len()).into());
         counts.add("replayed entries", report.replayed.as_ref().map_or(0, |replayed| replayed.entries));
         counts.add("repeated erasures", report.erasures.repeated.len() as u64);
@@ -205,14 +206,14 @@ impl FinishedRound {
         Ok(until)
     }
 
-    fn moment(&self, scenario: Scenario, order: &FillOrder, until: Millis, restored_at: Millis) -> RestoredMoment {
+    fn moment(&self, scenario: Scenario, options: &FillOptions, until: Millis, restored_at: Millis) -> RestoredMoment {
         let error_ms = scenario.skew_ms + CLOCK_ERROR_MS;
         let before = |time: Millis| self.in_round(Millis(time.0.saturating_sub(error_ms)));
-        let latest = order.as_of.unwrap_or(until.max(self.log.last_cut_at));
+        let latest = options.as_of.unwrap_or(until.max(self.log.last_cut_at));
         let mut moment = RestoredMoment {
             complete_until: before(until),
             empty_after: self.in_round(latest.plus(error_ms)),
-            erasures_until: (!order.replay.undone_erasures.all).then(|| before(self.log.horizon())),
+            erasures_until: (!options.replay.undone_erasures.all).then(|| before(self.log.horizon())),
             restored_at: self.in_round(restored_at),
         };
         let wrong = Duration::from_millis(WRONG_TIME_MS);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::command::{OutboxBody, Outcome, Target, Verb};
-use abide_model::erasure::{Erasure, ErasureMessage, ErasureOrder, erased};
+use abide_model::erasure::{Erasure, ErasureCommand, ErasureMessage, erased};
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
 use abide_model::table::{Expiry, ExpiryKey};
 use bytes::Bytes;
@@ -98,13 +98,13 @@ fn has_later_part(target: &Target, object: &ObjectId) -> bool {
 }
 
 impl PartitionModel {
-    pub(super) fn order_erasure(&mut self, order: ErasureOrder) {
-        for id in order.postponed.iter().filter_map(|id| InvocationId::from_bytes(id)) {
+    pub(super) fn apply_erasure(&mut self, command: ErasureCommand) {
+        for id in command.postponed.iter().filter_map(|id| InvocationId::from_bytes(id)) {
             if self.invocations.contains_key(&id) {
                 self.erase_invocation(id);
             }
         }
-        let Some(erasure) = order.start.filter(|erasure| !self.erasures.begun.contains(&erasure.id)) else { return };
+        let Some(erasure) = command.start.filter(|erasure| !self.erasures.begun.contains(&erasure.id)) else { return };
         self.counts.count("erasures");
         for partition in (0..self.count).map(PartitionId) {
             let to = partition.first_key(self.count).0;

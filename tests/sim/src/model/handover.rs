@@ -77,17 +77,17 @@ impl PartitionModel {
         self.command(Command::new(match body {
             Body::Append(append) => Body::Append(Append { term, ..append }),
             Body::AttemptFailed(failed) => Body::AttemptFailed(AttemptFailed { term, ..failed }),
-            Body::Yield(order) => Body::Yield(Box::new(AttemptYield { term, ..*order })),
+            Body::Yield(command) => Body::Yield(Box::new(AttemptYield { term, ..*command })),
             other => return Err(Invariant::I5JournalAppendOnly.violation(format!("{id} relayed {other:?}"))),
         }))
     }
 
-    pub(super) fn yield_attempt(&mut self, order: AttemptYield) {
-        let Some(id) = self.current(&order.attempt).filter(|_| order.term == self.term) else {
+    pub(super) fn yield_attempt(&mut self, command: AttemptYield) {
+        let Some(id) = self.current(&command.attempt).filter(|_| command.term == self.term) else {
             return self.counts.count("fenced records");
         };
         self.counts.count("yields");
-        match order.cut_off {
+        match command.cut_off {
             None => self.replace_attempt(id),
             // The next leader reports these steps.
             Some(steps) if self.is_leaving => self.grant_lease(id, Some(steps)),

@@ -1,6 +1,6 @@
 //! Dead letters.
 
-use abide_model::command::{Access, Form, Invoke, LetterOrder, Outcome, OutcomeKind, Target};
+use abide_model::command::{Access, Form, Invoke, LetterCommand, Outcome, OutcomeKind, Target};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX};
 use abide_model::protocol::{Code, Failure, Input, Notification, NotificationId, SIGNAL_CANCEL};
@@ -90,17 +90,17 @@ impl PartitionModel {
         counts.0 += 1;
     }
 
-    pub(super) fn letter_order(&mut self, order: &LetterOrder) {
-        let key = (order.service.clone(), order.seq);
+    pub(super) fn apply_letter(&mut self, command: &LetterCommand) {
+        let key = (command.service.clone(), command.seq);
         let Some(letter) = self.letters.get(&key).cloned() else { return };
-        if !order.redrive_as.is_empty() {
+        if !command.redrive_as.is_empty() {
             let runs = letter.target.as_ref().is_some_and(|target| target.access() == Access::Workflow);
             let is_erased = letter.target.as_ref().is_some_and(|target| self.erasures.hides(target));
-            if runs || is_erased || !self.is_free(&order.redrive_as) {
+            if runs || is_erased || !self.is_free(&command.redrive_as) {
                 return;
             }
             self.accept(&Invoke {
-                id: order.redrive_as.clone(),
+                id: command.redrive_as.clone(),
                 target: letter.target,
                 input: letter.input,
                 headers: letter.headers,
@@ -111,7 +111,7 @@ impl PartitionModel {
                 one_way: true,
                 invoked_by: letter.invoked_by,
                 restarted_from: letter.invocation,
-                awakeable_token: order.awakeable_token.clone(),
+                awakeable_token: command.awakeable_token.clone(),
                 ..Invoke::default()
             });
             self.counts.count("redrives");

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use abide_model::command::{
-    CatchUp, Control, Invoke, OutboxBody, Outcome, OutcomeKind, Overlap, ScheduleAction, ScheduleDefinition,
-    ScheduleEdit, ScheduleFire, ScheduleOrder, Sink, Verb,
+    CatchUp, Control, Invoke, OutboxBody, Outcome, OutcomeKind, Overlap, ScheduleAction, ScheduleCommand,
+    ScheduleDefinition, ScheduleEdit, ScheduleFire, Sink, Verb,
 };
 use abide_model::id::{InvocationId, ScheduleId};
 use abide_model::limits::{SCHEDULE_ACTIVE_MAX, SCHEDULE_QUEUED_MAX};
@@ -43,15 +43,15 @@ pub(crate) struct ScheduleModel {
 }
 
 impl PartitionModel {
-    pub(super) fn schedule_order(&mut self, order: ScheduleOrder) -> Check {
-        let Some(id) = ScheduleId::from_bytes(&order.id) else { return Ok(()) };
-        if let Some(ScheduleAction::Put(definition)) = order.action {
-            self.put(id, definition, order.edit);
+    pub(super) fn apply_schedule(&mut self, command: ScheduleCommand) -> Check {
+        let Some(id) = ScheduleId::from_bytes(&command.id) else { return Ok(()) };
+        if let Some(ScheduleAction::Put(definition)) = command.action {
+            self.put(id, definition, command.edit);
             return Ok(());
         }
         let now = self.log_time;
         let Some(sched) = self.schedules.get_mut(&id) else { return Ok(()) };
-        match order.action {
+        match command.action {
             Some(ScheduleAction::Pause(_)) if !sched.paused => {
                 sched.paused = true;
                 sched.trim_queue();

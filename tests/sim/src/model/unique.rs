@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use abide_model::command::{OutboxBody, Outcome, Response, Turn};
 use abide_model::id::{ObjectId, PartitionKey};
 use abide_model::index::claim::{ClaimAction, ClaimMessage, Reservation, UniqueValue};
-use abide_model::index::{IndexDefinition, IndexId, IndexOrder};
+use abide_model::index::{IndexCommand, IndexDefinition, IndexId};
 use abide_model::protocol::Failure;
 use abide_model::table::{Claims, Duplicates};
 use abide_model::transaction::Obstacle;
@@ -35,11 +35,11 @@ pub(super) struct UniqueModel {
 }
 
 impl UniqueModel {
-    pub(super) fn order(&mut self, order: &IndexOrder) {
-        if order.confirms_claims {
-            self.confirmed.insert(order.definition.id());
+    pub(super) fn apply_index(&mut self, command: &IndexCommand) {
+        if command.confirms_claims {
+            self.confirmed.insert(command.definition.id());
         } else {
-            self.add_index(&order.definition);
+            self.add_index(&command.definition);
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use abide::testing::cluster::SimulatedCluster;
 use abide_model::command::{Body, StateEdit};
 use abide_model::id::{ObjectId, PartitionId, PartitionKey};
-use abide_model::index::{IndexDefinition, IndexField, IndexOrder, IndexOrigin, ValueKind};
+use abide_model::index::{IndexCommand, IndexDefinition, IndexField, IndexOrigin, ValueKind};
 use abide_model::table::FIELDS_HERE_BYTES_MAX;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
@@ -22,7 +22,7 @@ const IDLE_TICKETS: usize = 260;
 /// The partition of the idle tickets.
 const FULL_PARTITION: PartitionId = PartitionId(0);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Changes that accompany each order for an index, so that some meet its backfill.
+/// Changes that accompany each command for an index, so that some meet its backfill.
 const CHANGES_PER_ORDER: usize = 4;
 
 pub(super) struct TicketWriter<'a> {
@@ -71,30 +71,30 @@ impl TicketWriter<'_> {
     }
 
     /// Indexes the carts, which flows, edits and expiry change. Then adds and drops an index of tickets until the calm.
-    pub(super) async fn order_indexes(&self) {
+    pub(super) async fn change_indexes(&self) {
         let mut rng = Rng::stream(self.scenario.seed, "index orders");
-        let carts = IndexOrder::adding(definition("Cart", ["second", "first"]), IndexOrigin::Operator);
+        let carts = IndexCommand::adding(definition("Cart", ["second", "first"]), IndexOrigin::Operator);
         for partition in (0..self.scenario.partition_count).map(PartitionId) {
-            while !self.order(0, partition, carts.clone()).await {
+            while !self.propose(0, partition, carts.clone()).await {
                 sleep(RETRY_INTERVAL).await;
             }
         }
-        let mut order = IndexOrder::adding(definition("Ticket", ["rank", "owner"]), IndexOrigin::Operator);
+        let mut command = IndexCommand::adding(definition("Ticket", ["rank", "owner"]), IndexOrigin::Operator);
         while !self.monitor.lock().is_calm {
-            self.order(rng.index(self.cluster.len()), FULL_PARTITION, order.clone()).await;
+            self.propose(rng.index(self.cluster.len()), FULL_PARTITION, command.clone()).await;
             join_all((0..CHANGES_PER_ORDER).map(|_| self.change(rng.next()))).await;
-            order.drops = !order.drops;
-            // Without a pause, the next order meets the unfinished work of this one.
+            command.drops = !command.drops;
+            // Without a pause, the next command meets the unfinished work of this one.
             if rng.chance(7_000) {
                 sleep(rng.millis(1_000, 5_000)).await;
             }
         }
     }
 
-    /// Returns whether the partition answered. The admin API would refuse the order, because the services are native.
-    async fn order(&self, place: usize, partition: PartitionId, order: IndexOrder) -> bool {
-        let body = Body::Index(Box::new(order));
-        let answer = self.cluster.with_engine(place, |engine| async move { engine.order_in(partition, body).await });
+    /// Returns whether the partition answered. The admin API would refuse the command, because the services are native.
+    async fn propose(&self, place: usize, partition: PartitionId, command: IndexCommand) -> bool {
+        let body = Body::Index(Box::new(command));
+        let answer = self.cluster.with_engine(place, |engine| async move { engine.propose_in(partition, body).await });
         matches!(timeout(REQUEST_TIMEOUT, answer).await, Ok(Ok(Ok(_))))
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use abide::testing::cluster::now;
 use abide_engine::request::InvokeRequest;
 use abide_model::command::{Body, Control, Form, Invoke, StateEdit, Target, Verb};
-use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection};
+use abide_model::erasure::{Erasure, ErasureCommand, ErasureId, KeySelection};
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey};
 use abide_model::transaction::{PartAddress, PartLink};
 use bytes::Bytes;
@@ -32,7 +32,7 @@ impl WalletClients<'_> {
             target.part.is_some() || (ends_others && is_other)
         };
         if let Some((id, _)) = self.await_invocation(fits, rng).await {
-            self.order(id.partition_key, Body::Control(Control::new(id, verb)), rng).await;
+            self.propose(id.partition_key, Body::Control(Control::new(id, verb)), rng).await;
         }
     }
 
@@ -52,8 +52,8 @@ impl WalletClients<'_> {
             // The engine's own method reads other nodes on a blocked thread, which stops virtual time.
             let id = ErasureId::new(now(), rng.next().into()).to_bytes();
             let start = Some(Erasure { id, keys: KeySelection::key("Member", &key), started_by: Bytes::new() });
-            let order = ErasureOrder { start, ..ErasureOrder::default() };
-            self.order(PartitionKey::of(&key), Body::Erasure(Box::new(order)), rng).await;
+            let order = ErasureCommand { start, ..ErasureCommand::default() };
+            self.propose(PartitionKey::of(&key), Body::Erasure(Box::new(order)), rng).await;
         }
     }
 
@@ -73,7 +73,7 @@ impl WalletClients<'_> {
         let link = PartLink { later: addresses.split_off(1), ..PartLink::default() };
         first.target.get_or_insert_default().part = Some(Box::new(link));
         first.parts = parts;
-        let proposal = self.order(PartitionKey::of(&addresses[0].key), Body::Invoke(Box::new(first)), rng);
+        let proposal = self.propose(PartitionKey::of(&addresses[0].key), Body::Invoke(Box::new(first)), rng);
         // An accepted invocation gets no answer of the kind that an order awaits.
         let _ = tokio::time::timeout(POLL_INTERVAL, proposal).await;
     }
@@ -97,9 +97,9 @@ impl WalletClients<'_> {
         None
     }
 
-    async fn order(&self, key: PartitionKey, body: Body, rng: &mut Rng) {
+    async fn propose(&self, key: PartitionKey, body: Body, rng: &mut Rng) {
         let partition = PartitionId::of(key, self.scenario.partition_count);
         let place = rng.index(self.cluster.len());
-        let _ = self.cluster.with_engine(place, |engine| async move { engine.order_in(partition, body).await }).await;
+        let _ = self.cluster.with_engine(place, |engine| async move { engine.propose_in(partition, body).await }).await;
     }
 }

@@ -1,5 +1,5 @@
 use abide_model::command::{Body, Verb};
-use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection};
+use abide_model::erasure::{Erasure, ErasureCommand, ErasureId, KeySelection};
 use abide_model::import::{ImportAliasRow, ImportItem, ImportedKey};
 use abide_model::protocol::SignalId;
 
@@ -7,8 +7,8 @@ use super::*;
 use crate::testing::*;
 
 fn import(world: &mut World, action: ImportAction) -> Option<u32> {
-    let order = ImportOrder { items: vec![ImportItem { action: Some(action) }] };
-    refusal(&world.apply_request(1, Body::Import(order)))
+    let command = ImportCommand { items: vec![ImportItem { action: Some(action) }] };
+    refusal(&world.apply_request(1, Body::Import(command)))
 }
 
 fn key() -> ImportedKey {
@@ -99,7 +99,7 @@ fn erased_key_gets_neither_the_result_nor_the_waiting_calls_of_the_source() {
         keys: KeySelection::prefix("S", "k"),
         ..Erasure::default()
     };
-    world.apply(Body::Erasure(Box::new(ErasureOrder { start: Some(erasure), ..ErasureOrder::default() })));
+    world.apply(Body::Erasure(Box::new(ErasureCommand { start: Some(erasure), ..ErasureCommand::default() })));
     for _ in 0..10 {
         world.apply(fire());
     }

@@ -1,4 +1,4 @@
-use abide_model::command::{Body, Invoke, LetterOrder, Target};
+use abide_model::command::{Body, Invoke, LetterCommand, Target};
 use abide_model::protocol::Failure;
 use abide_model::subscription::{RejectedRecord, SourceId, SourcePosition, SourceRow};
 use abide_model::table::Letters;
@@ -83,6 +83,6 @@ fn rejected_record_becomes_a_letter_that_cannot_be_redriven() {
     let rejected = vec![RejectedRecord { invoke, failure: Failure::new(400, "no key") }];
     assert_eq!(enqueued(&world.apply(body(Ingest { rejected, ..batch(None, 1) }))), [id(1)]);
     assert!(world.rows.get::<Letters>(&(service.clone(), 0)).unwrap().is_some());
-    let redrive = LetterOrder { service, redrive_as: bytes(id(10)), ..LetterOrder::default() };
+    let redrive = LetterCommand { service, redrive_as: bytes(id(10)), ..LetterCommand::default() };
     assert_eq!(refusal(&world.changes_nothing(1, Body::Letter(redrive))), Some(422));
 }

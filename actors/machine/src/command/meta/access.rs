@@ -2,14 +2,14 @@
 //!
 //! | case | answer |
 //! |---|---|
-//! | a repeat of an applied order | done; nothing changes |
+//! | a repeat of an applied command | done; nothing changes |
 //! | a new token with a name in use, or beyond [`TOKENS_MAX`] | 409 |
 //! | a sign-out of a new user beyond [`SIGNED_OUT_USERS_MAX`] | done, and the oldest sessions end; 409 below level 14 |
-//! | any order below level 11, or a sign-out or a redaction below level 13 | 409 |
+//! | any command below level 11, or a sign-out or a redaction below level 13 | 409 |
 //! | a rotation of the session key below level 14 | 409 |
 
 use abide_model::access::{
-    AccessAction, AccessOrder, AccessRow, CreateToken, EndSession, InstallToken, REVOKED_MAX, SIGN_OUT_RETENTION_MS,
+    AccessAction, AccessCommand, AccessRow, CreateToken, EndSession, InstallToken, REVOKED_MAX, SIGN_OUT_RETENTION_MS,
     SIGNED_OUT_USERS_MAX, SessionKeyRotation, TOKENS_MAX, TokenUses, USER_SIGN_OUTS_MAX, UserSignOuts, node_token_name,
 };
 use abide_model::effect::Answer;
@@ -22,15 +22,15 @@ use super::{audit, newer};
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out(txn: &mut Txn<'_>, order: AccessOrder) -> Result<Answer, ReadError> {
+pub(super) fn carry_out(txn: &mut Txn<'_>, command: AccessCommand) -> Result<Answer, ReadError> {
     if !txn.has_level(level::ACCESS_TOKENS) {
         return Ok(refusal::build_too_old("tokens can be used once all nodes are upgraded"));
     }
     let mut policy = txn.get::<AccessPolicy>(&())?.unwrap_or_default();
-    let changed = match order.action.ok_or_else(newer)? {
-        AccessAction::Install(order) => install(txn, &mut policy, order)?,
+    let changed = match command.action.ok_or_else(newer)? {
+        AccessAction::Install(command) => install(txn, &mut policy, command)?,
         AccessAction::Require(required) => std::mem::replace(&mut policy.required, required) != required,
-        AccessAction::Create(order) => match create(txn, &policy, &order)? {
+        AccessAction::Create(command) => match create(txn, &policy, &command)? {
             Ok(changed) => changed,
             Err(refusal) => return Ok(refusal),
         },
@@ -67,8 +67,8 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, order: AccessOrder) -> Result<Answer,
     Ok(Answer::Done)
 }
 
-fn install(txn: &mut Txn<'_>, policy: &mut AccessRow, order: InstallToken) -> Result<bool, ReadError> {
-    let InstallToken { node, row, session_key } = order;
+fn install(txn: &mut Txn<'_>, policy: &mut AccessRow, command: InstallToken) -> Result<bool, ReadError> {
+    let InstallToken { node, row, session_key } = command;
     if policy.installed.get(&node) == Some(&row.hash) {
         return Ok(false);
     }
@@ -183,8 +183,8 @@ pub(super) mod tests {
     use crate::command::meta::builders::*;
     use crate::testing::World;
 
-    pub(crate) fn order(action: AccessAction) -> MetaAction {
-        MetaAction::Access(AccessOrder { action: Some(action) })
+    pub(crate) fn access(action: AccessAction) -> MetaAction {
+        MetaAction::Access(AccessCommand { action: Some(action) })
     }
 
     fn row(hash: u8) -> TokenRow {
@@ -192,15 +192,15 @@ pub(super) mod tests {
     }
 
     fn create(name: &str, hash: u8) -> MetaAction {
-        order(AccessAction::Create(CreateToken { name: name.into(), row: row(hash) }))
+        access(AccessAction::Create(CreateToken { name: name.into(), row: row(hash) }))
     }
 
     fn install(node: u32, hash: u8) -> MetaAction {
-        order(AccessAction::Install(InstallToken { node, row: row(hash), session_key: vec![hash] }))
+        access(AccessAction::Install(InstallToken { node, row: row(hash), session_key: vec![hash] }))
     }
 
     fn revoke(hash: u8) -> MetaAction {
-        order(AccessAction::Revoke(vec![hash]))
+        access(AccessAction::Revoke(vec![hash]))
     }
 
     fn tokens(world: &World) -> Vec<String> {
@@ -238,7 +238,7 @@ pub(super) mod tests {
 
     #[test]
     fn key_rotation_below_its_level_or_repeated_late_changes_nothing() {
-        let rotate = |replaces, key| order(AccessAction::RotateKey(SessionKeyRotation { replaces, key: vec![key] }));
+        let rotate = |replaces, key| access(AccessAction::RotateKey(SessionKeyRotation { replaces, key: vec![key] }));
         let mut world = cluster(1);
         world.machine.set_version(abide_model::codec::LEVEL_13);
         submit(&mut world, install(1, 1));
@@ -257,7 +257,7 @@ pub(super) mod tests {
 
     #[test]
     fn sign_out_is_stored_once_and_only_from_level_13_on() {
-        let sign_out = || order(AccessAction::EndSession(session(1)));
+        let sign_out = || access(AccessAction::EndSession(session(1)));
         let mut world = cluster(1);
         submit(&mut world, sign_out());
         assert_eq!(unchanged(&mut world, sign_out()), Answer::Done);
@@ -308,7 +308,7 @@ pub(super) mod tests {
     #[test]
     fn sign_out_of_one_user_too_many_ends_the_oldest_sessions_from_level_14_on() {
         let of_user = |user| EndSession { user, ..session(user) };
-        let sign_out = |user| order(AccessAction::EndSession(of_user(user)));
+        let sign_out = |user| access(AccessAction::EndSession(of_user(user)));
         let last = SIGNED_OUT_USERS_MAX as u64 + 1;
         let mut world = cluster(1);
         world.machine.set_version(abide_model::codec::LEVEL_13);

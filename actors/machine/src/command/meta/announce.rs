@@ -19,9 +19,9 @@ use super::{info, join, member};
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out(txn: &mut Txn<'_>, cluster: &ClusterRow, order: AnnounceNode) -> Result<Answer, ReadError> {
-    let node = NodeId(order.node);
-    let info = order.info.unwrap_or_default();
+pub(super) fn carry_out(txn: &mut Txn<'_>, cluster: &ClusterRow, command: AnnounceNode) -> Result<Answer, ReadError> {
+    let node = NodeId(command.node);
+    let info = command.info.unwrap_or_default();
     let row = match member(txn, node)? {
         Ok(row) => row,
         Err(answer) => return Ok(answer),
@@ -51,16 +51,16 @@ mod tests {
     use super::*;
     use crate::command::meta::builders::*;
 
-    fn order(node: u32, info: NodeInfo) -> MetaAction {
+    fn announcement(node: u32, info: NodeInfo) -> MetaAction {
         MetaAction::Announce(AnnounceNode { node, info: Some(info) })
     }
 
     #[test]
     fn announcement_updates_node_info() {
         let mut world = cluster(2);
-        assert_eq!(unchanged(&mut world, order(1, info(1))), Answer::Done);
+        assert_eq!(unchanged(&mut world, announcement(1, info(1))), Answer::Done);
         let newer = NodeInfo { build: "2".into(), features: 4, address: "b:1".into(), zone: "z".into(), ..info(1) };
-        assert_eq!(submit(&mut world, order(1, newer.clone())), Answer::Done);
+        assert_eq!(submit(&mut world, announcement(1, newer.clone())), Answer::Done);
         assert_eq!(node(&world, 1).info, Some(newer));
     }
 
@@ -75,9 +75,9 @@ mod tests {
             (2, NodeInfo { features: 2, ..info(2) }, 481),
             (2, NodeInfo { address: String::new(), ..info(2) }, 400),
         ] {
-            assert_eq!(code(unchanged(&mut world, order(node, info))), expected);
+            assert_eq!(code(unchanged(&mut world, announcement(node, info))), expected);
         }
         submit(&mut world, state(2, NodeState::Removed));
-        assert_eq!(code(unchanged(&mut world, order(2, info(2)))), 480);
+        assert_eq!(code(unchanged(&mut world, announcement(2, info(2)))), 480);
     }
 }

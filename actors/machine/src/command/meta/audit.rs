@@ -86,15 +86,15 @@ pub(super) fn redact(txn: &mut Txn<'_>, redactions: AuditRedactions) -> Result<(
 #[cfg(test)]
 mod tests {
     use abide_model::access::{AccessAction, AuditRedaction};
-    use abide_model::command::{Body, MetaAction, MetaOrder};
+    use abide_model::command::{Body, MetaAction, MetaCommand};
 
     use super::*;
-    use crate::command::meta::access::tests::order;
+    use crate::command::meta::access::tests::access;
     use crate::command::meta::builders::*;
 
     fn batch(id: u64, now: u64, class: AuditClass, count: usize) -> MetaAction {
         let entries = vec![AuditRow { class: class.into(), time: now, ..AuditRow::default() }; count];
-        order(AccessAction::Audit(AuditBatch { node: 1, id, now, entries }))
+        access(AccessAction::Audit(AuditBatch { node: 1, id, now, entries }))
     }
 
     #[test]
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn end_of_a_request_sets_only_the_status_of_a_recent_start() {
-        let batch = |id, entries| order(AccessAction::Audit(AuditBatch { node: 1, id, now: 0, entries }));
+        let batch = |id, entries| access(AccessAction::Audit(AuditBatch { node: 1, id, now: 0, entries }));
         let start = |request| AuditRow { request: Some(request), status: 499, ..AuditRow::default() };
         let end = |request| AuditRow { status: 200, path: "/x".into(), ..start(request) };
         let last = AUDIT_UNFINISHED_MAX as u64;
@@ -134,7 +134,7 @@ mod tests {
             .rows
             .put::<AuditBounds>(&class, &AuditBoundsRow { next: class.capacity() - 1, ..AuditBoundsRow::default() });
         let warnings = [1, 2].map(|id| {
-            let effects = world.apply(Body::Meta(MetaOrder::new(batch(id, 2, class, 1))));
+            let effects = world.apply(Body::Meta(MetaCommand::new(batch(id, 2, class, 1))));
             effects.iter().filter(|effect| matches!(effect, Effect::Warn(_))).count()
         });
         assert_eq!(warnings, [0, 1]);
@@ -146,7 +146,7 @@ mod tests {
         submit(&mut world, batch(1, 7, AuditClass::Operation, 2));
         let redact = |number| {
             let entry = AuditRedaction { class: AuditClass::Operation.into(), number, path: "/x".into(), detail: None };
-            order(AccessAction::Redact(AuditRedactions { entries: vec![entry] }))
+            access(AccessAction::Redact(AuditRedactions { entries: vec![entry] }))
         };
         unchanged(&mut world, redact(2));
         submit(&mut world, redact(1));

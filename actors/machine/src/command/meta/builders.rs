@@ -1,7 +1,7 @@
-//! Builders of cluster orders, for tests.
+//! Builders of cluster commands, for tests.
 
 use abide_model::command::{
-    Body, Command, FoundCluster, JoinNode, MetaAction, MetaOrder, NodeInfo, PinLeader, PlaceReplicas, SetNodeState,
+    Body, Command, FoundCluster, JoinNode, MetaAction, MetaCommand, NodeInfo, PinLeader, PlaceReplicas, SetNodeState,
     SetSetting,
 };
 use abide_model::effect::{Answer, Effect};
@@ -64,19 +64,19 @@ pub(super) fn set(name: &str, value: Option<&str>) -> MetaAction {
 }
 
 pub(super) fn command(action: MetaAction) -> Command {
-    Command { request: 5, body: Some(Body::Meta(MetaOrder::new(action))) }
+    Command { request: 5, body: Some(Body::Meta(MetaCommand::new(action))) }
 }
 
-/// Applies an order and returns its answer, which must be the only effect.
+/// Applies a command and returns its answer, which must be the only effect.
 pub(super) fn submit(world: &mut World, action: MetaAction) -> Answer {
-    let effects = world.apply_request(5, Body::Meta(MetaOrder::new(action)));
+    let effects = world.apply_request(5, Body::Meta(MetaCommand::new(action)));
     match effects.as_slice() {
         [Effect::Answered { request: 5, answer }] => answer.clone(),
         other => panic!("one answer, not {other:?}"),
     }
 }
 
-/// Returns the answer to an order that changes nothing.
+/// Returns the answer to a command that changes nothing.
 pub(super) fn unchanged(world: &mut World, action: MetaAction) -> Answer {
     let before = world.rows.clone();
     let answer = submit(world, action);

@@ -21,8 +21,8 @@ use abide_model::view::{ReadError, View as _};
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out(txn: &mut Txn<'_>, order: Deploy) -> Result<Answer, ReadError> {
-    let Some(row) = order.row.filter(|row| !row.uri.is_empty() && !row.manifest.is_empty() && !order.id.is_empty())
+pub(super) fn carry_out(txn: &mut Txn<'_>, command: Deploy) -> Result<Answer, ReadError> {
+    let Some(row) = command.row.filter(|row| !row.uri.is_empty() && !row.manifest.is_empty() && !command.id.is_empty())
     else {
         return Ok(refusal::invalid("a deployment has an id, an address and a description"));
     };
@@ -32,16 +32,16 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, order: Deploy) -> Result<Answer, Read
         return Ok(refusal::invalid(text));
     }
     let known = txn.view_before().all::<Deployments>()?;
-    if let Some((other, _)) = known.iter().find(|(id, known)| *id != order.id && known.uri == row.uri) {
+    if let Some((other, _)) = known.iter().find(|(id, known)| *id != command.id && known.uri == row.uri) {
         return Ok(refusal::conflict(format!("{} is registered as {other} already", row.uri)));
     }
-    let before = known.iter().find(|(id, _)| *id == order.id);
+    let before = known.iter().find(|(id, _)| *id == command.id);
     if before.is_none() && known.len() >= sizes.deployments {
         let text = format!("there are {} deployments, and no more can be: remove those that nobody uses", known.len());
         return Ok(refusal::conflict(text));
     }
     // The limits of earlier levels keep the sum below this one, so it needs no level.
-    let others: usize = known.iter().filter(|(id, _)| *id != order.id).map(|(_, known)| known.manifest.len()).sum();
+    let others: usize = known.iter().filter(|(id, _)| *id != command.id).map(|(_, known)| known.manifest.len()).sum();
     if others + row.manifest.len() > limits::ALL_MANIFESTS_BYTES_MAX {
         let max = limits::ALL_MANIFESTS_BYTES_MAX;
         return Ok(refusal::conflict(format!(
@@ -49,20 +49,20 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, order: Deploy) -> Result<Answer, Read
         )));
     }
     let created_at = before.map_or(txn.now().0, |(_, before)| before.created_at);
-    let row = match order.after.filter(|_| txn.has_level(level::DEPLOYMENTS)) {
+    let row = match command.after.filter(|_| txn.has_level(level::DEPLOYMENTS)) {
         None => {
             let revision = known.iter().map(|(_, known)| known.revision).max().unwrap_or(0) + 1;
             DeploymentRow { revision, created_at, changes: 0, ..row }
         }
         Some(after) => match before {
-            None => return Ok(unknown(&order.id)),
+            None => return Ok(unknown(&command.id)),
             Some((_, before)) if before.changes != after => {
                 return Ok(refusal::conflict("somebody else changed the deployment meanwhile: look at it again"));
             }
             Some((_, before)) => DeploymentRow { revision: before.revision, created_at, changes: after + 1, ..row },
         },
     };
-    txn.put::<Deployments>(&order.id, &row);
+    txn.put::<Deployments>(&command.id, &row);
     count_change(txn)
 }
 
@@ -80,11 +80,11 @@ fn unknown(id: &str) -> Answer {
     refusal::not_found(format!("there is no deployment `{shown}`"))
 }
 
-pub(super) fn undo(txn: &mut Txn<'_>, order: &Undeploy) -> Result<Answer, ReadError> {
-    if txn.get::<Deployments>(&order.id)?.is_none() {
-        return Ok(unknown(&order.id));
+pub(super) fn undo(txn: &mut Txn<'_>, command: &Undeploy) -> Result<Answer, ReadError> {
+    if txn.get::<Deployments>(&command.id)?.is_none() {
+        return Ok(unknown(&command.id));
     }
-    txn.delete::<Deployments>(&order.id);
+    txn.delete::<Deployments>(&command.id);
     count_change(txn)
 }
 
@@ -102,8 +102,8 @@ mod tests {
     }
 
     fn change(id: &str, uri: &str, after: u64) -> MetaAction {
-        let MetaAction::Deploy(order) = deploy(id, uri) else { unreachable!() };
-        MetaAction::Deploy(Deploy { after: Some(after), ..order })
+        let MetaAction::Deploy(command) = deploy(id, uri) else { unreachable!() };
+        MetaAction::Deploy(Deploy { after: Some(after), ..command })
     }
 
     fn undeploy(id: &str) -> MetaAction {
@@ -134,18 +134,18 @@ mod tests {
         let row =
             DeploymentRow { uri: "http://0".into(), manifest: vec![b' '; 300_000].into(), ..DeploymentRow::default() };
         let large = MetaAction::Deploy(Deploy { id: "dp_0".into(), row: Some(row), after: None });
-        let orders = [large, deploy("dp_a", "http://a")];
-        assert_eq!(orders.clone().map(|order| code(unchanged(&mut world, order))), [400, 419]);
+        let commands = [large, deploy("dp_a", "http://a")];
+        assert_eq!(commands.clone().map(|command| code(unchanged(&mut world, command))), [400, 419]);
         world.machine.set_version(codec::LEVEL_14);
-        assert_eq!(orders.map(|order| submit(&mut world, order)), [Answer::Done, Answer::Done]);
+        assert_eq!(commands.map(|command| submit(&mut world, command)), [Answer::Done, Answer::Done]);
     }
 
     #[test]
     fn update_keeps_revision() {
         let mut world = cluster(2);
         world.machine.set_version(codec::LEVEL_8);
-        for order in [deploy("dp_a", "http://a"), deploy("dp_b", "http://b"), change("dp_a", "http://c", 0)] {
-            assert_eq!(submit(&mut world, order), Answer::Done);
+        for command in [deploy("dp_a", "http://a"), deploy("dp_b", "http://b"), change("dp_a", "http://c", 0)] {
+            assert_eq!(submit(&mut world, command), Answer::Done);
         }
         assert_eq!(code(unchanged(&mut world, change("dp_a", "http://d", 0))), 419, "it was changed in between");
         assert_eq!(code(unchanged(&mut world, change("dp_c", "http://d", 0))), 404);
@@ -161,14 +161,14 @@ mod tests {
     fn invalid_deployment_changes_nothing() {
         let mut world = cluster(2);
         assert_eq!(submit(&mut world, deploy("dp_a", "http://a")), Answer::Done);
-        for (order, expected) in [
+        for (command, expected) in [
             (deploy("dp_b", "http://a"), 419),
             (deploy("", "http://b"), 400),
             (deploy("dp_b", ""), 400),
             (MetaAction::Deploy(Deploy { id: "dp_b".into(), row: None, after: None }), 400),
             (undeploy("dp_b"), 404),
         ] {
-            assert_eq!(code(unchanged(&mut world, order)), expected);
+            assert_eq!(code(unchanged(&mut world, command)), expected);
         }
     }
 }

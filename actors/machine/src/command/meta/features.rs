@@ -18,8 +18,8 @@ use super::nodes;
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out(txn: &mut Txn<'_>, cluster: ClusterRow, order: RaiseFeatures) -> Result<Answer, ReadError> {
-    let level = order.level;
+pub(super) fn carry_out(txn: &mut Txn<'_>, cluster: ClusterRow, command: RaiseFeatures) -> Result<Answer, ReadError> {
+    let level = command.level;
     if level == cluster.features {
         return Ok(Answer::Done);
     }
@@ -63,7 +63,7 @@ mod tests {
         assert_eq!(submit(&mut world, raise(4)), Answer::Done);
         assert_eq!(world.rows.all::<Cluster>()[0].1.features, 4);
         assert_eq!(code(unchanged(&mut world, join(3))), 481);
-        let order = MetaAction::Join(JoinNode { info: newer(3), partitions: 0 });
-        assert_eq!(submit(&mut world, order), Answer::Node(abide_model::id::NodeId(3)));
+        let command = MetaAction::Join(JoinNode { info: newer(3), partitions: 0 });
+        assert_eq!(submit(&mut world, command), Answer::Node(abide_model::id::NodeId(3)));
     }
 }

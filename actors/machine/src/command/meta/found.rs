@@ -27,9 +27,9 @@ const FIRST: NodeId = NodeId(1);
 pub(super) fn carry_out(
     txn: &mut Txn<'_>,
     known: Option<ClusterRow>,
-    order: FoundCluster,
+    command: FoundCluster,
 ) -> Result<Answer, ReadError> {
-    let FoundCluster { cluster_id, partitions, node, info, runs_one_build } = order;
+    let FoundCluster { cluster_id, partitions, node, info, runs_one_build } = command;
     let info = info.unwrap_or_default();
     if let Some(cluster) = known {
         let same_store =
@@ -108,27 +108,27 @@ mod tests {
         let mut world = meta();
         submit(&mut world, found(2));
         assert_eq!(unchanged(&mut world, found(2)), Answer::Done);
-        let order = founding(2);
-        let other = FoundCluster { cluster_id: "d".into(), ..order.clone() };
+        let command = founding(2);
+        let other = FoundCluster { cluster_id: "d".into(), ..command.clone() };
         assert_eq!(code(unchanged(&mut world, MetaAction::Found(other))), 419);
-        let other = FoundCluster { info: Some(NodeInfo { store_uuid: "x".into(), ..info(1) }), ..order };
+        let other = FoundCluster { info: Some(NodeInfo { store_uuid: "x".into(), ..info(1) }), ..command };
         assert_eq!(code(unchanged(&mut world, MetaAction::Found(other))), 419);
     }
 
     #[test]
     fn malformed_founding_is_refused() {
         let mut world = meta();
-        let order = founding(2);
-        for order in [
-            FoundCluster { node: 2, ..order.clone() },
-            FoundCluster { node: 0, ..order.clone() },
-            FoundCluster { partitions: 0, ..order.clone() },
-            FoundCluster { partitions: 1024, ..order.clone() },
-            FoundCluster { cluster_id: String::new(), ..order.clone() },
-            FoundCluster { info: None, ..order.clone() },
-            FoundCluster { cluster_id: "x".repeat(129), ..order },
+        let command = founding(2);
+        for command in [
+            FoundCluster { node: 2, ..command.clone() },
+            FoundCluster { node: 0, ..command.clone() },
+            FoundCluster { partitions: 0, ..command.clone() },
+            FoundCluster { partitions: 1024, ..command.clone() },
+            FoundCluster { cluster_id: String::new(), ..command.clone() },
+            FoundCluster { info: None, ..command.clone() },
+            FoundCluster { cluster_id: "x".repeat(129), ..command },
         ] {
-            assert_eq!(code(unchanged(&mut world, MetaAction::Found(order))), 400);
+            assert_eq!(code(unchanged(&mut world, MetaAction::Found(command))), 400);
         }
         assert_eq!(submit(&mut world, found(1023)), Answer::Done);
         assert_eq!(world.rows.all::<Placements>().len(), 1024);

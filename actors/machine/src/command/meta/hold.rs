@@ -1,15 +1,15 @@
 //! Adds or removes pauses and quarantines.
 
 use abide_model::effect::Answer;
-use abide_model::hold::{HoldAction, HoldOrder};
+use abide_model::hold::{HoldAction, HoldCommand};
 use abide_model::table::Holds;
 use abide_model::view::ReadError;
 
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out(txn: &mut Txn<'_>, order: HoldOrder) -> Result<Answer, ReadError> {
-    let action = order.action.ok_or_else(super::newer)?;
+pub(super) fn carry_out(txn: &mut Txn<'_>, command: HoldCommand) -> Result<Answer, ReadError> {
+    let action = command.action.ok_or_else(super::newer)?;
     if let HoldAction::Put(hold) = &action
         && let Some(fault) = hold.fault()
     {
@@ -17,7 +17,7 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, order: HoldOrder) -> Result<Answer, R
     }
     let before = txn.get::<Holds>(&())?.unwrap_or_default();
     let mut row = before.clone();
-    if let Err(error) = row.apply(action, order.widen_at) {
+    if let Err(error) = row.apply(action, command.widen_at) {
         return Ok(refusal::conflict(error.to_string()));
     }
     if row != before {

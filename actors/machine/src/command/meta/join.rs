@@ -26,13 +26,13 @@ use super::{gone, info, nodes, place};
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out(txn: &mut Txn<'_>, mut cluster: ClusterRow, order: JoinNode) -> Result<Answer, ReadError> {
-    let info = order.info.unwrap_or_default();
+pub(super) fn carry_out(txn: &mut Txn<'_>, mut cluster: ClusterRow, command: JoinNode) -> Result<Answer, ReadError> {
+    let info = command.info.unwrap_or_default();
     if let Some(fault) = info::fault(&info) {
         return Ok(refusal::invalid(fault));
     }
-    if order.partitions != 0 && order.partitions != cluster.partitions {
-        let text = format!("the cluster has {} partitions, the node says {}", cluster.partitions, order.partitions);
+    if command.partitions != 0 && command.partitions != cluster.partitions {
+        let text = format!("the cluster has {} partitions, the node says {}", cluster.partitions, command.partitions);
         return Ok(refusal::conflict(text));
     }
     let nodes = nodes(txn)?;
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
     use crate::command::meta::builders::*;
 
-    fn order(info: NodeInfo, partitions: u32) -> MetaAction {
+    fn joining(info: NodeInfo, partitions: u32) -> MetaAction {
         MetaAction::Join(JoinNode { info: Some(info), partitions })
     }
 
@@ -106,7 +106,7 @@ mod tests {
         assert_eq!(unchanged(&mut world, join(2)), Answer::Node(NodeId(2)));
         submit(&mut world, state(2, NodeState::Draining));
         let moved = NodeInfo { address: "elsewhere:1".into(), ..info(2) };
-        assert_eq!(submit(&mut world, order(moved.clone(), 0)), Answer::Node(NodeId(2)));
+        assert_eq!(submit(&mut world, joining(moved.clone(), 0)), Answer::Node(NodeId(2)));
         assert_eq!((node(&world, 2).info, node(&world, 2).state()), (Some(moved), NodeState::Draining));
         assert_eq!(submit(&mut world, join(3)), Answer::Node(NodeId(3)));
     }
@@ -129,9 +129,9 @@ mod tests {
             (info(2), 3, 419),
             (NodeInfo { features: 2, ..info(2) }, 2, 481),
         ] {
-            assert_eq!(code(unchanged(&mut world, order(info, partitions))), expected);
+            assert_eq!(code(unchanged(&mut world, joining(info, partitions))), expected);
         }
-        assert_eq!(submit(&mut world, order(NodeInfo { features: 9, ..info(2) }, 0)), Answer::Node(NodeId(2)));
+        assert_eq!(submit(&mut world, joining(NodeInfo { features: 9, ..info(2) }, 0)), Answer::Node(NodeId(2)));
         for n in 3..=256 {
             assert_eq!(submit(&mut world, join(n)), Answer::Node(NodeId(n)));
         }

@@ -22,9 +22,9 @@ use super::{gone, newer, nodes, placements};
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out(txn: &mut Txn<'_>, order: SetNodeState) -> Result<Answer, ReadError> {
-    let state = NodeState::try_from(order.state).map_err(|_| newer())?;
-    let node = NodeId(order.node);
+pub(super) fn carry_out(txn: &mut Txn<'_>, command: SetNodeState) -> Result<Answer, ReadError> {
+    let state = NodeState::try_from(command.state).map_err(|_| newer())?;
+    let node = NodeId(command.node);
     let Some(row) = txn.get::<Nodes>(&node)? else {
         return Ok(refusal::not_found(format!("there is no node {node}")));
     };
@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn state_of_a_newer_build_is_not_skipped() {
         let mut world = cluster(2);
-        let order = abide_model::command::MetaAction::SetNodeState(SetNodeState { node: 1, state: 3 });
-        assert!(world.machine.apply(&world.rows, command(order)).is_err());
+        let action = abide_model::command::MetaAction::SetNodeState(SetNodeState { node: 1, state: 3 });
+        assert!(world.machine.apply(&world.rows, command(action)).is_err());
     }
 }

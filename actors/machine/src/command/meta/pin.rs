@@ -18,18 +18,18 @@ use super::member;
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out(txn: &mut Txn<'_>, order: PinLeader) -> Result<Answer, ReadError> {
-    let partition = PartitionId(order.partition);
+pub(super) fn carry_out(txn: &mut Txn<'_>, command: PinLeader) -> Result<Answer, ReadError> {
+    let partition = PartitionId(command.partition);
     let Some(mut row) = txn.get::<Placements>(&partition)? else {
         return Ok(refusal::not_found(format!("there is no partition {partition}")));
     };
-    if order.node != 0
-        && let Err(answer) = member(txn, NodeId(order.node))?
+    if command.node != 0
+        && let Err(answer) = member(txn, NodeId(command.node))?
     {
         return Ok(answer);
     }
-    if row.pinned != order.node {
-        row.pinned = order.node;
+    if row.pinned != command.node {
+        row.pinned = command.node;
         row.version += 1;
         txn.put::<Placements>(&partition, &row);
     }

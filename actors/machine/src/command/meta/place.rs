@@ -1,4 +1,4 @@
-//! Sets all wanted replicas of a partition at once. The order must name the current version of the placement. A new
+//! Sets all wanted replicas of a partition at once. The command must name the current version of the placement. A new
 //! replica gets an incarnation that its node has never used, so it cannot be mistaken for an earlier voter.
 //!
 //! | request | the node has a planned replica | it has none |
@@ -29,21 +29,21 @@ use super::{member, nodes};
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out(txn: &mut Txn<'_>, order: &PlaceReplicas) -> Result<Answer, ReadError> {
-    let partition = PartitionId(order.partition);
+pub(super) fn carry_out(txn: &mut Txn<'_>, command: &PlaceReplicas) -> Result<Answer, ReadError> {
+    let partition = PartitionId(command.partition);
     let Some(before) = txn.get::<Placements>(&partition)? else {
         return Ok(refusal::not_found(format!("there is no partition {partition}")));
     };
-    if order.version != before.version {
-        let text = format!("the placement of {partition} has version {}, not {}", before.version, order.version);
+    if command.version != before.version {
+        let text = format!("the placement of {partition} has version {}, not {}", before.version, command.version);
         return Ok(refusal::conflict(text));
     }
-    if order.replicas.is_empty() {
+    if command.replicas.is_empty() {
         return Ok(refusal::invalid(format!("{partition} needs at least one replica")));
     }
     let mut named = BTreeSet::new();
     let mut row = PlacementRow { replicas: Vec::new(), ..before.clone() };
-    for requested in order.replicas.iter().map(|number| ReplicaId::from_u64(*number)) {
+    for requested in command.replicas.iter().map(|number| ReplicaId::from_u64(*number)) {
         if !named.insert(requested.node) {
             return Ok(refusal::invalid(format!("{partition} cannot have two replicas on {}", requested.node)));
         }

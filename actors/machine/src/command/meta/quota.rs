@@ -9,16 +9,16 @@ use abide_model::view::ReadError;
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out(txn: &mut Txn<'_>, order: SetSetting) -> Result<Answer, ReadError> {
-    let exists = txn.get::<Settings>(&order.name)?.is_some();
-    match order.value {
-        None if exists => txn.delete::<Settings>(&order.name),
+pub(super) fn carry_out(txn: &mut Txn<'_>, command: SetSetting) -> Result<Answer, ReadError> {
+    let exists = txn.get::<Settings>(&command.name)?.is_some();
+    match command.value {
+        None if exists => txn.delete::<Settings>(&command.name),
         None => {}
         Some(value) if QuotaLimits::decode(&value).is_none() => return Ok(refusal::invalid("the quota is malformed")),
         Some(_) if !exists && count(txn)? >= QUOTAS_MAX => {
             return Ok(refusal::conflict(format!("a cluster has at most {QUOTAS_MAX} quotas; remove one first")));
         }
-        Some(value) => txn.put::<Settings>(&order.name, &SettingRow { value, changed_at: txn.now().0 }),
+        Some(value) => txn.put::<Settings>(&command.name, &SettingRow { value, changed_at: txn.now().0 }),
     }
     Ok(Answer::Done)
 }

@@ -3,16 +3,16 @@
 use abide_model::effect::Answer;
 use abide_model::error::TOO_LARGE;
 use abide_model::protocol::Failure;
-use abide_model::scope_rule::{RULES_MAX, ScopeRuleChange, ScopeRuleOrder};
+use abide_model::scope_rule::{RULES_MAX, ScopeRuleChange, ScopeRuleCommand};
 use abide_model::table::ScopeRules;
 use abide_model::view::ReadError;
 
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out(txn: &mut Txn<'_>, order: ScopeRuleOrder) -> Result<Answer, ReadError> {
+pub(super) fn carry_out(txn: &mut Txn<'_>, command: ScopeRuleCommand) -> Result<Answer, ReadError> {
     let mut row = txn.get::<ScopeRules>(&())?.unwrap_or_default();
-    for ScopeRuleChange { mut rule, removes, expected } in order.changes {
+    for ScopeRuleChange { mut rule, removes, expected } in command.changes {
         let (Ok(position) | Err(position)) = row.position(&rule.pattern);
         let old = row.get(&rule.pattern).is_some().then(|| row.rules.remove(position));
         let version = old.as_ref().map_or(0, |old| old.version);

@@ -18,13 +18,13 @@ use abide_model::view::ReadError;
 use crate::rule::refusal;
 use crate::txn::Txn;
 
-pub(super) fn carry_out(txn: &mut Txn<'_>, order: SetSetting) -> Result<Answer, ReadError> {
-    if txn.has_level(level::NAMED_QUOTAS) && quota::QuotaSubject::of_setting(&order.name).is_some() {
-        return super::quota::carry_out(txn, order);
+pub(super) fn carry_out(txn: &mut Txn<'_>, command: SetSetting) -> Result<Answer, ReadError> {
+    if txn.has_level(level::NAMED_QUOTAS) && quota::QuotaSubject::of_setting(&command.name).is_some() {
+        return super::quota::carry_out(txn, command);
     }
-    let Some(setting) = Setting::named(&order.name) else {
+    let Some(setting) = Setting::named(&command.name) else {
         let names: Vec<_> = SETTINGS.iter().map(|setting| setting.name).collect();
-        let shown: String = order.name.chars().take(64).collect();
+        let shown: String = command.name.chars().take(64).collect();
         return Ok(refusal::invalid(format!("there is no setting `{shown}`, only {}", names.join(", "))));
     };
     let is_too_new = (!txn.has_quotas() && quota::SETTINGS.contains(setting))
@@ -36,16 +36,16 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, order: SetSetting) -> Result<Answer, 
         let text = format!("`{}` can be set once all nodes are upgraded, and none holds the level", setting.name);
         return Ok(refusal::invalid(text));
     }
-    let before = txn.get::<Settings>(&order.name)?;
-    match (order.value, before) {
+    let before = txn.get::<Settings>(&command.name)?;
+    match (command.value, before) {
         (None, None) => {}
-        (None, Some(_)) => txn.delete::<Settings>(&order.name),
+        (None, Some(_)) => txn.delete::<Settings>(&command.name),
         (Some(value), before) => {
             if let Some(fault) = setting.fault(&value) {
                 return Ok(refusal::invalid(fault));
             }
             if before.is_none_or(|before| before.value != value) {
-                txn.put::<Settings>(&order.name, &SettingRow { value, changed_at: txn.now().0 });
+                txn.put::<Settings>(&command.name, &SettingRow { value, changed_at: txn.now().0 });
             }
         }
     }

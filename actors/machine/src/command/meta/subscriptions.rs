@@ -32,16 +32,16 @@ mod tests {
 
     #[test]
     fn definitions_need_the_next_version_and_a_bounded_size() {
-        let order = |version, count: usize| {
+        let command = |version, count: usize| {
             let subscriptions = (0..count).map(|number| (number.to_string(), Default::default())).collect();
             MetaAction::Subscriptions(Box::new(SubscriptionsRow { version, subscriptions, ..Default::default() }))
         };
         let mut world = cluster(1);
-        assert_eq!(submit(&mut world, order(1, 1)), Answer::Done);
+        assert_eq!(submit(&mut world, command(1, 1)), Answer::Done);
         for (version, count, status) in [(0, 0, 409), (1, 0, 409), (3, 0, 409), (2, SUBSCRIPTIONS_MAX + 1, 400)] {
-            let answer = unchanged(&mut world, order(version, count));
+            let answer = unchanged(&mut world, command(version, count));
             assert!(matches!(&answer, Answer::Refused(failure) if failure.code == status), "{answer:?}");
         }
-        assert_eq!(submit(&mut world, order(2, SUBSCRIPTIONS_MAX)), Answer::Done);
+        assert_eq!(submit(&mut world, command(2, SUBSCRIPTIONS_MAX)), Answer::Done);
     }
 }

@@ -35,7 +35,7 @@ fn meta_takes_nothing_else() {
 #[test]
 fn order_of_a_newer_build_is_not_skipped() {
     for world in [World::new(), cluster(2)] {
-        let command = abide_model::command::Command::new(Body::Meta(MetaOrder::default()));
+        let command = abide_model::command::Command::new(Body::Meta(MetaCommand::default()));
         assert!(world.machine.clone().apply(&world.rows, command).is_err());
     }
 }
@@ -79,9 +79,9 @@ fn actions() -> impl Strategy<Value = MetaAction> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
-    /// Every order gets one answer, refusals change nothing, node ids are not reused, and incarnations only grow.
+    /// Every command gets one answer, refusals change nothing, node ids are not reused, and incarnations only grow.
     #[test]
-    fn any_orders_keep_the_cluster_whole(actions in prop::collection::vec(actions(), 1..60)) {
+    fn any_commands_keep_the_cluster_whole(actions in prop::collection::vec(actions(), 1..60)) {
         let mut world = cluster(2);
         let mut given: BTreeMap<(PartitionId, NodeId), (u32, bool)> = BTreeMap::new();
         let mut stores: BTreeMap<NodeId, String> = BTreeMap::new();
@@ -90,8 +90,8 @@ proptest! {
             given.extend(placed);
         }
         for mut action in actions {
-            if let MetaAction::Place(order) = &mut action && order.version == u64::MAX {
-                order.version = world.rows.row::<Placements>(&PartitionId(order.partition)).map_or(0, |row| row.version);
+            if let MetaAction::Place(command) = &mut action && command.version == u64::MAX {
+                command.version = world.rows.row::<Placements>(&PartitionId(command.partition)).map_or(0, |row| row.version);
             }
             let before = world.rows.clone();
             let answer = submit(&mut world, action);

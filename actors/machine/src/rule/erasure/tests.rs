@@ -4,13 +4,13 @@ use std::ops::ControlFlow;
 
 use abide_model::collection::{CollectionChange, CollectionId, EntryChange};
 use abide_model::command::{
-    Body, Command, Control, Deliver, FieldChange, FlowMessage, Invoke, LetterOrder, Next, ScheduleAction,
-    ScheduleDefinition, ScheduleOrder, Sink, Turn, Verb,
+    Body, Command, Control, Deliver, FieldChange, FlowMessage, Invoke, LetterCommand, Next, ScheduleAction,
+    ScheduleCommand, ScheduleDefinition, Sink, Turn, Verb,
 };
 use abide_model::effect::Effect;
 use abide_model::erasure::{ErasurePhase, RECORD_RETENTION_MS, Removal};
 use abide_model::id::{Millis, PartitionKey, ScheduleId};
-use abide_model::index::{IndexDefinition, IndexField, IndexOrder, IndexOrigin, ValueKind};
+use abide_model::index::{IndexCommand, IndexDefinition, IndexField, IndexOrigin, ValueKind};
 use abide_model::permit::{LimitRow, LimitSpec, PermitRequest};
 use abide_model::protocol::{Code, NotificationResult};
 use abide_model::quota::Quotas;
@@ -63,7 +63,7 @@ fn erasure_id(number: u128) -> ErasureId {
 
 fn erase(number: u128, keys: KeySelection) -> Body {
     let erasure = Some(Erasure { id: erasure_id(number).to_bytes(), keys, started_by: Bytes::new() });
-    Body::Erasure(Box::new(ErasureOrder { start: erasure, ..ErasureOrder::default() }))
+    Body::Erasure(Box::new(ErasureCommand { start: erasure, ..ErasureCommand::default() }))
 }
 
 fn erase_ada() -> Body {
@@ -129,14 +129,14 @@ fn schedule_for(key: &str) -> Body {
         ..ScheduleDefinition::default()
     };
     let id = Bytes::copy_from_slice(&ScheduleId::of(key).to_bytes());
-    let order = ScheduleOrder {
+    let command = ScheduleCommand {
         zone_offset: None,
         id,
         action: Some(ScheduleAction::Put(definition)),
         edit: None,
         receipt: None,
     };
-    Body::Schedule(Box::new(order))
+    Body::Schedule(Box::new(command))
 }
 
 /// Gives a key large state, a collection, results, a dead letter, a schedule and invocations in many statuses.
@@ -317,7 +317,7 @@ fn restart_and_redrive_during_an_erasure_are_refused() {
     world.apply(erase_ada());
     let new_id = bytes(id_of(ADA, 99));
     let again = Control { new_id: new_id.clone(), ..Control::new(id_of(ADA, 4), Verb::Restart) };
-    let redrive = LetterOrder { service: "S".into(), seq: 0, redrive_as: new_id, ..LetterOrder::default() };
+    let redrive = LetterCommand { service: "S".into(), seq: 0, redrive_as: new_id, ..LetterCommand::default() };
     for body in [Body::Control(again), Body::Letter(redrive)] {
         assert_eq!(refusal(&world.changes_nothing(1, body)), Some(409));
     }
@@ -581,10 +581,10 @@ fn erasure_leaves_no_key_in_an_index_that_is_built_or_dropped() {
                 world.at(now + 50).apply(fire());
             }
         };
-        world.apply(Body::Index(Box::new(IndexOrder::adding(index.clone(), IndexOrigin::Code))));
+        world.apply(Body::Index(Box::new(IndexCommand::adding(index.clone(), IndexOrigin::Code))));
         if drops {
             run_portions(&mut world);
-            world.apply(Body::Index(Box::new(IndexOrder::dropping(index))));
+            world.apply(Body::Index(Box::new(IndexCommand::dropping(index))));
         }
         assert!(tables_with(&world.rows, ADA).contains(&IndexDefinitions::TAG));
         world.apply(erase_ada());

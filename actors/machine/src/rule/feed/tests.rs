@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use abide_model::collection::{CollectionChange, CollectionHead, CollectionId, EntryChange, index_key};
 use abide_model::command::{Body, Command, FieldChange, StateEdit, Turn};
-use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection};
+use abide_model::erasure::{Erasure, ErasureCommand, ErasureId, KeySelection};
 use abide_model::feed::FeedItemKind::{Entry, ErasedObject, Object, RemovedCollection, RemovedObject, TrimmedLog};
 use abide_model::feed::{FeedItem, FeedItemKind, FeedPosition, FeedScan, FeedScanEnd, FeedSlice, key_digest};
 use abide_model::limits::FEED_MARK_RETENTION_MS;
@@ -17,8 +17,10 @@ const ID: CollectionId = CollectionId { created_at: 1, nonce: 2 };
 /// Returns the status of a refusal.
 fn create_feed(world: &mut World, service: &str) -> Option<u32> {
     refusal(
-        &world
-            .apply_request(1, Body::Feed(FeedOrder { service: service.into(), drops: false, ..FeedOrder::default() })),
+        &world.apply_request(
+            1,
+            Body::Feed(FeedCommand { service: service.into(), drops: false, ..FeedCommand::default() }),
+        ),
     )
 }
 
@@ -126,7 +128,7 @@ fn entry_trim_and_clear_of_a_long_log_are_one_change_each() {
 fn erase(world: &mut World, prefix: &str) {
     let keys = KeySelection::prefix("S", prefix);
     let start = Some(Erasure { id: ErasureId(1).to_bytes(), keys, started_by: Bytes::new() });
-    world.apply(Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() })));
+    world.apply(Body::Erasure(Box::new(ErasureCommand { start, ..ErasureCommand::default() })));
     (0..8).for_each(|_| pass_time(world, 0));
 }
 
@@ -251,7 +253,7 @@ fn drop_during_or_after_a_walk_removes_all_rows_and_ends_the_pass() {
         world.apply(clear("a"));
         change_entries(&mut world, CollectionHead::default(), 0..600, Some("2"));
         let position = read(&world, &START, limit).next;
-        world.apply(Body::Feed(FeedOrder { service: "S".into(), drops: true, ..FeedOrder::default() }));
+        world.apply(Body::Feed(FeedCommand { service: "S".into(), drops: true, ..FeedCommand::default() }));
         assert_eq!(read_all(&world, &position).end(), FeedScanEnd::Missing);
         assert_eq!(create_feed(&mut world, "S"), Some(409));
         (0..2).for_each(|_| pass_time(&mut world, 1));

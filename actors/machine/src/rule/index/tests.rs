@@ -11,12 +11,12 @@ fn by(name: &str, field: &str) -> IndexDefinition {
 }
 
 /// Returns the status of a refusal.
-fn order(world: &mut World, order: IndexOrder) -> Option<u32> {
-    refusal(&world.apply_request(1, Body::Index(Box::new(order))))
+fn submit_index(world: &mut World, command: IndexCommand) -> Option<u32> {
+    refusal(&world.apply_request(1, Body::Index(Box::new(command))))
 }
 
 fn add(world: &mut World, definition: IndexDefinition) -> Option<u32> {
-    order(world, IndexOrder::adding(definition, IndexOrigin::Operator))
+    submit_index(world, IndexCommand::adding(definition, IndexOrigin::Operator))
 }
 
 fn write(key: &str, field: &str, value: &str) -> Body {
@@ -66,7 +66,7 @@ fn drop_during_or_after_the_backfill_removes_everything_in_portions() {
         let mut world = filled();
         add(&mut world, by("x", "a"));
         (0..portions).for_each(|_| next_portion(&mut world));
-        order(&mut world, IndexOrder::dropping(by("x", "a")));
+        submit_index(&mut world, IndexCommand::dropping(by("x", "a")));
         assert!(!values(&world).is_empty());
         assert_eq!(add(&mut world, by("x", "a")), Some(409));
         (0..4).for_each(|_| next_portion(&mut world));
@@ -96,7 +96,10 @@ fn index_with_a_bad_or_taken_name_or_beyond_the_limit_is_refused() {
     assert_eq!(add(&mut world, by("x", "a")), None);
     assert_eq!(add(&mut world, by("x", "b")), Some(409));
     for version in 1..INDEX_VERSIONS_PER_SERVICE_MAX {
-        assert_eq!(order(&mut world, IndexOrder::adding(by("x", &version.to_string()), IndexOrigin::Code)), None);
+        assert_eq!(
+            submit_index(&mut world, IndexCommand::adding(by("x", &version.to_string()), IndexOrigin::Code)),
+            None
+        );
     }
     assert_eq!(add(&mut world, by("y", "a")), Some(409));
 }
@@ -107,11 +110,11 @@ fn upgrade_of_an_index_undoes_no_order_of_an_operator() {
     let released = IndexDefinition { fields: vec![IndexField::new("a", ValueKind::Time)], ..by("x", "a") };
     let upgraded = released.upgraded().unwrap();
     let upgrade = |world: &mut World| {
-        assert_eq!(order(world, IndexOrder::upgrading(upgraded.clone())), None);
+        assert_eq!(submit_index(world, IndexCommand::upgrading(upgraded.clone())), None);
         world.rows.all::<IndexDefinitions>().iter().find(|(id, _)| *id == upgraded.id()).map(|(_, row)| row.origin())
     };
     assert_eq!(upgrade(&mut world), None);
-    order(&mut world, IndexOrder::adding(released, IndexOrigin::OperatorPublic));
+    submit_index(&mut world, IndexCommand::adding(released, IndexOrigin::OperatorPublic));
     assert_eq!(upgrade(&mut world), Some(IndexOrigin::OperatorPublic));
     add(&mut world, upgraded.clone());
     assert_eq!(upgrade(&mut world), Some(IndexOrigin::Operator));

@@ -17,7 +17,7 @@ use abide_model::effect::Answer;
 use abide_model::error::{INDEX_NOT_READY, UNSUPPORTED};
 use abide_model::id::ObjectId;
 use abide_model::index::claim::{ClaimAction, Reservation, UniqueValue};
-use abide_model::index::{IndexDefinition, IndexId, IndexOrder, IndexOrigin, IndexPhase};
+use abide_model::index::{IndexCommand, IndexDefinition, IndexId, IndexOrigin, IndexPhase};
 use abide_model::protocol::Failure;
 use abide_model::table::{ObjectRow, Objects, Table as _};
 use abide_model::view::ReadError;
@@ -49,7 +49,7 @@ pub(crate) fn add_missing(txn: &mut Txn<'_>, turn: &Turn) -> Option<Failure> {
     for definition in &turn.unique {
         if !txn.indexes.indexes.iter().any(|index| index.keeps_claims() && index.row.definition == *definition)
             && let Answer::Refused(cause) =
-                super::carry_out(txn, IndexOrder::adding(definition.clone(), IndexOrigin::Code))
+                super::carry_out(txn, IndexCommand::adding(definition.clone(), IndexOrigin::Code))
         {
             let text = format!("a unique field cannot be set yet: {}", cause.message);
             return Some(Failure::coded(503, INDEX_NOT_READY, text));

@@ -1,6 +1,6 @@
 //! The cases of [`super`].
 
-use abide_model::command::{Access, Body, FlowMessage, Invoke, LetterOrder, Next, Outcome, Sink, Target, Turn, Verb};
+use abide_model::command::{Access, Body, FlowMessage, Invoke, LetterCommand, Next, Outcome, Sink, Target, Turn, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::InvocationId;
 use abide_model::level;
@@ -31,7 +31,7 @@ fn bounds(world: &World) -> LetterBoundsRow {
 }
 
 fn to(seq: u64, redrive_as: Bytes) -> Body {
-    Body::Letter(LetterOrder { service: "S".into(), seq, redrive_as, ..LetterOrder::default() })
+    Body::Letter(LetterCommand { service: "S".into(), seq, redrive_as, ..LetterCommand::default() })
 }
 
 /// A world with a letter of the flow 1 on `k`.

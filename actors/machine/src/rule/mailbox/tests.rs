@@ -213,7 +213,7 @@ fn repetition_keeps_the_class() {
     world.fail(id(4), Next::Fail(true));
     world.apply(invoked(invoke(5, turn_on("q"))));
     let redrive_as = bytes(id(6));
-    let redrive = abide_model::command::LetterOrder { service: "S".into(), redrive_as, ..Default::default() };
+    let redrive = abide_model::command::LetterCommand { service: "S".into(), redrive_as, ..Default::default() };
     world.apply(Body::Letter(redrive));
     assert_eq!(world.rows.row::<Objects>(&object("q")).unwrap().high, Some(Lane { head: 0, tail: 1 }));
 }

@@ -4,9 +4,9 @@ use abide_model::command::{
     Attach, Body, Deliver, Holder, Invoke, Next, OutboxAck, OutboxMessage, Priority, StateEdit,
 };
 use abide_model::effect::Effect;
-use abide_model::erasure::{Erasure, ErasureId, ErasureOrder, KeySelection, Removal};
+use abide_model::erasure::{Erasure, ErasureCommand, ErasureId, KeySelection, Removal};
 use abide_model::id::{Millis, PartitionId, PartitionKey};
-use abide_model::index::{IndexDefinition, IndexField, IndexOrder, ValueKind};
+use abide_model::index::{IndexCommand, IndexDefinition, IndexField, ValueKind};
 use abide_model::limits::{PART_BYTES_MAX, PART_FLOW_WAIT_MS, PART_WAIT_MS};
 use abide_model::protocol::caller;
 use abide_model::quota::Quotas;
@@ -60,8 +60,8 @@ impl PartitionPair {
     fn with_unique_index() -> Self {
         let mut pair = Self::new();
         for world in &mut pair.0 {
-            world.apply(Body::Index(Box::new(IndexOrder { definition: unique_x(), ..IndexOrder::default() })));
-            world.apply(Body::Index(Box::new(IndexOrder::confirming(unique_x()))));
+            world.apply(Body::Index(Box::new(IndexCommand { definition: unique_x(), ..IndexCommand::default() })));
+            world.apply(Body::Index(Box::new(IndexCommand::confirming(unique_x()))));
         }
         pair
     }
@@ -141,7 +141,7 @@ impl PartitionPair {
     fn erase_from(&mut self, partition: usize, key: &str) {
         let id = ErasureId::new(Millis(1000), 1).to_bytes();
         let start = Some(Erasure { id, keys: KeySelection::key("S", key), started_by: Bytes::new() });
-        self.0[partition].apply(Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() })));
+        self.0[partition].apply(Body::Erasure(Box::new(ErasureCommand { start, ..ErasureCommand::default() })));
     }
 
     fn stored(&mut self) -> [bool; 2] {
@@ -540,7 +540,7 @@ fn reservation_that_no_state_keeps_is_released() {
         let events = [
             order(id_on(key, 1), Verb::Kill),
             invoked(Invoke { id: bytes(id_on(key, 2)), ..edit(2, edit_on(key), &clear) }),
-            Body::Index(Box::new(IndexOrder::dropping(unique_x()))),
+            Body::Index(Box::new(IndexCommand::dropping(unique_x()))),
         ];
         for event in events {
             let mut pair = PartitionPair::with_unique_index();
@@ -564,7 +564,7 @@ fn value_from_old_code_is_a_duplicate_until_one_holder_changes() {
     pair.write(a, 1, "1", &[]);
     pair.write(b, 1, "1", &[]);
     for world in &mut pair.0 {
-        world.apply(Body::Index(Box::new(IndexOrder { definition: unique_x(), ..IndexOrder::default() })));
+        world.apply(Body::Index(Box::new(IndexCommand { definition: unique_x(), ..IndexCommand::default() })));
     }
     pair.deliver();
     assert_eq!((pair.count::<Claims>(), pair.count::<Duplicates>()), (2, 1));

@@ -3,7 +3,7 @@
 use abide_model::codec::{LEVEL_10, LEVEL_11};
 use abide_model::command::{
     Body, CatchUp, Command, Invoke, Next, OutboxBody, Outcome, OutcomeKind, Overlap, Response, ScheduleAction,
-    ScheduleDefinition, ScheduleEdit, ScheduleFire, ScheduleNext, ScheduleOrder, Sink,
+    ScheduleCommand, ScheduleDefinition, ScheduleEdit, ScheduleFire, ScheduleNext, Sink,
 };
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::ScheduleId;
@@ -32,7 +32,7 @@ fn definition() -> ScheduleDefinition {
 }
 
 fn to(action: ScheduleAction) -> Body {
-    Body::Schedule(Box::new(ScheduleOrder {
+    Body::Schedule(Box::new(ScheduleCommand {
         zone_offset: None,
         receipt: None,
         id: Bytes::copy_from_slice(&schedule().to_bytes()),
@@ -123,10 +123,10 @@ fn answer(effects: &[Effect]) -> String {
 
 /// Every cell of the table.
 #[test]
-fn every_order_in_every_state() {
+fn every_command_in_every_state() {
     let trigger = to(ScheduleAction::Trigger(invoke(60, plain_flow())));
     let create = put(ScheduleDefinition { create_only: true, first_due: 5000, ..definition() });
-    let orders = [
+    let commands = [
         ("put", put(ScheduleDefinition { first_due: 5000, ..definition() })),
         ("create", create),
         ("pause", to(ScheduleAction::Pause(true))),
@@ -137,10 +137,10 @@ fn every_order_in_every_state() {
         ("fire another", fired(1999, &[61], 7000)),
     ];
     for state in STATES {
-        for (name, order) in &orders {
+        for (name, command) in &commands {
             let mut world = in_state(state);
             let before = world.rows.clone();
-            let said = answer(&world.apply_request(5, order.clone()));
+            let said = answer(&world.apply_request(5, command.clone()));
             let expected = match (*name, state) {
                 ("put" | "create", "absent") => ("Done", Some("waiting")),
                 (_, "absent") => ("NotFound", None),
@@ -448,11 +448,11 @@ fn invalid_schedule_is_refused() {
     assert_eq!(
         refusal(&world.changes_nothing(
             5,
-            Body::Schedule(Box::new(ScheduleOrder { zone_offset: None, receipt: None, id, action, edit: None }))
+            Body::Schedule(Box::new(ScheduleCommand { zone_offset: None, receipt: None, id, action, edit: None }))
         )),
         Some(400)
     );
-    let malformed = ScheduleOrder {
+    let malformed = ScheduleCommand {
         zone_offset: None,
         receipt: None,
         id: Bytes::from_static(b"x"),
@@ -466,7 +466,7 @@ fn invalid_schedule_is_refused() {
 #[test]
 fn unknown_action_stops_the_replica() {
     let newer = [
-        Body::Schedule(Box::new(ScheduleOrder {
+        Body::Schedule(Box::new(ScheduleCommand {
             zone_offset: None,
             receipt: None,
             id: Bytes::copy_from_slice(&schedule().to_bytes()),
@@ -509,7 +509,7 @@ fn run_is_not_a_call() {
 
 fn edited(handler: &str, expected: Option<u64>, paused: Option<bool>) -> Body {
     let definition = ScheduleDefinition { handler: handler.into(), first_due: 3000, ..definition() };
-    Body::Schedule(Box::new(ScheduleOrder {
+    Body::Schedule(Box::new(ScheduleCommand {
         zone_offset: None,
         receipt: None,
         id: Bytes::copy_from_slice(&schedule().to_bytes()),
@@ -594,9 +594,9 @@ fn queued_run_starts_once_and_before_new_times() {
 fn queued_runs_that_are_dropped_count_as_skipped() {
     let full = row(&catching_up(limits::SCHEDULE_QUEUED_MAX as u64 + 2));
     assert_eq!((full.skipped, full.queued[0]), (2, 3));
-    for (order, skipped) in [(to(ScheduleAction::Pause(true)), 3), (put(definition()), 3), (put(serial()), 0)] {
+    for (command, skipped) in [(to(ScheduleAction::Pause(true)), 3), (put(definition()), 3), (put(serial()), 0)] {
         let mut world = catching_up(3);
-        world.apply(order);
+        world.apply(command);
         assert_eq!((row(&world).skipped, row(&world).queued.len() as u64), (skipped, 3 - skipped));
     }
 }
@@ -620,8 +620,8 @@ fn zone_offset_follows_the_due_time_from_level_14() {
             (to(ScheduleAction::Pause(true)), resumed(4000), 3),
         ] {
             world.at(2000).apply(before);
-            let Body::Schedule(order) = &mut body else { unreachable!() };
-            order.zone_offset = Some(offset);
+            let Body::Schedule(command) = &mut body else { unreachable!() };
+            command.zone_offset = Some(offset);
             world.apply(body);
             assert_eq!(row(&world).zone_offset, (version == 14).then_some(offset));
         }

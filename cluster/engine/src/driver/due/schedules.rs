@@ -14,7 +14,7 @@ use crate::cluster::Cluster;
 use crate::driver::fatal::{Fatal, check_read};
 use crate::driver::host::HostQueue;
 use crate::driver::replicas::Replicas;
-use crate::schedule::{Runner, order, zone_offset};
+use crate::schedule::{Runner, schedule_command, zone_offset};
 
 /// Schedules that one pass fires, so that a restart with many due schedules does not delay other requests.
 const FIRED_PER_PASS_MAX: usize = 16;
@@ -100,7 +100,7 @@ impl DueSchedules {
             }
             if let Some(run) = self.runner.dequeue(&row, now) {
                 runs += 1;
-                replicas.propose(partition, order(id, ScheduleAction::Dequeue(run), None))?;
+                replicas.propose(partition, schedule_command(id, ScheduleAction::Dequeue(run), None))?;
             }
             if row.firing && !Runner::awaits_room(&row, now) {
                 if row.due > now.0 {
@@ -114,7 +114,7 @@ impl DueSchedules {
                 let fire = self.runner.fire(&row, now, replicas.features());
                 runs += fire.runs.len();
                 let offset = row.definition.as_ref().and_then(|definition| zone_offset(&definition.spec, fire.next));
-                replicas.propose(partition, order(id, ScheduleAction::Fire(fire), offset))?;
+                replicas.propose(partition, schedule_command(id, ScheduleAction::Fire(fire), offset))?;
             }
         }
         Ok(())

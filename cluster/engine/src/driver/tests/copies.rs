@@ -51,9 +51,9 @@ impl Steps {
         loop {
             self.step();
             match self.driver.inputs.events.recv_timeout(Duration::from_millis(20)) {
-                Ok(Event::HostRequest(order)) => match &order.job {
-                    Job::Propose { body, .. } if wanted(body) => return *order,
-                    _ => self.submit(*order),
+                Ok(Event::HostRequest(request)) => match &request.job {
+                    Job::Propose { body, .. } if wanted(body) => return *request,
+                    _ => self.submit(*request),
                 },
                 Ok(event) => self.driver.on_event(event).unwrap(),
                 Err(_) => assert!(Instant::now() < deadline, "no handler submitted the command"),
@@ -232,9 +232,9 @@ fn output_of_an_earlier_leadership_is_refused() {
     let leadership = steps.driver.replicas.leadership(P0).unwrap();
     let before = leadership - 1;
     let mut turn = steps.call_directly(&add(1));
-    let order = steps.until(|body| matches!(body, Body::Turn(_)));
-    assert_eq!(order.leadership, leadership);
-    steps.submit(abide_host::HostRequest { leadership: before, ..order });
+    let request = steps.until(|body| matches!(body, Body::Turn(_)));
+    assert_eq!(request.leadership, leadership);
+    steps.submit(abide_host::HostRequest { leadership: before, ..request });
 
     let (responder, mut read) = oneshot::channel();
     let call = DirectCall {

@@ -12,7 +12,7 @@ use super::*;
 use crate::clock;
 use crate::engine::Declared;
 use crate::request::EngineError;
-use crate::schedule::{Schedule, ScheduleChange, ScheduleDetails, When, order};
+use crate::schedule::{Schedule, ScheduleChange, ScheduleDetails, When, schedule_command};
 
 const MINUTE: u64 = 60_000;
 
@@ -40,7 +40,7 @@ impl Headless {
         let id = ScheduleId::of(&schedule.name);
         let (responder, receiver) = oneshot::channel();
         let partition = PartitionId::of(id.partition_key(), 4);
-        let body = order(id, ScheduleAction::Put(definition), None).body.unwrap();
+        let body = schedule_command(id, ScheduleAction::Put(definition), None).body.unwrap();
         self.handle.query(Query::Control { partition, body, responder }).unwrap();
         assert_eq!(receiver.blocking_recv().unwrap(), Ok(Answer::Done));
     }
@@ -135,7 +135,7 @@ fn broken_schedule_records_its_fault() {
         Schedule::cron("moon", "@daily").call("Counter", "add").key("a").definition(past).unwrap();
     definition.spec = "moon full".into();
     definition.first_due = past.0;
-    let body = order(id, ScheduleAction::Put(definition), None).body.unwrap();
+    let body = schedule_command(id, ScheduleAction::Put(definition), None).body.unwrap();
     let (responder, receiver) = oneshot::channel();
     let partition = PartitionId::of(id.partition_key(), 4);
     world.handle.query(Query::Control { partition, body, responder }).unwrap();

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use abide_model::codec::LEVEL_12;
-use abide_model::command::{Body, JoinNode, MetaAction, MetaOrder, NodeInfo};
+use abide_model::command::{Body, JoinNode, MetaAction, MetaCommand, NodeInfo};
 use abide_peer::{Declined, RequestError};
 use abide_sdk::Registry;
 use futures_util::future::BoxFuture;
@@ -35,7 +35,7 @@ async fn compaction_with_an_older_member_names_it_and_compacts_the_others() {
         ..NodeInfo::default()
     };
     let join = MetaAction::Join(JoinNode { info: Some(info), partitions: 0 });
-    node.engine.order_in(PartitionId::META, Body::Meta(MetaOrder::new(join))).await.unwrap();
+    node.engine.propose_in(PartitionId::META, Body::Meta(MetaCommand::new(join))).await.unwrap();
     while cluster.is_alone() {
         sleep(POLL_INTERVAL).await;
     }

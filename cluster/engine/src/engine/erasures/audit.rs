@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use abide_macros::boxed;
 use abide_model::access::{AUDIT_BATCH_MAX, AccessAction, AuditBatch, AuditClass, AuditRow};
-use abide_model::erasure::{ErasureId, ErasureOrder, UnauditedRow};
+use abide_model::erasure::{ErasureCommand, ErasureId, UnauditedRow};
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::{Table, UnauditedErasures};
 use abide_model::view::{RawView, ReadError, View};
@@ -76,7 +76,7 @@ impl Erasures {
             let id = u64::try_from(random::u128() >> 64).expect("64 bits are left");
             let batch = AuditBatch { node: SENDER, id, now: clock::wall().0, entries };
             access.order(AccessAction::Audit(batch)).await?;
-            self.order(partition, ErasureOrder { audited, ..ErasureOrder::default() }).await?;
+            self.propose(partition, ErasureCommand { audited, ..ErasureCommand::default() }).await?;
         }
     }
 }

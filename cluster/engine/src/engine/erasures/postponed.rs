@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use abide_model::erasure::{ErasureOrder, KeySelection};
+use abide_model::erasure::{ErasureCommand, KeySelection};
 use abide_model::id::PartitionId;
 use abide_model::table::{Failures, ResultKeys, Table as _, TransactionLines};
 use abide_model::view::{RawView, ReadError, RowKey, View as _};
@@ -16,7 +16,7 @@ use futures_util::future::try_join_all;
 use super::Erasures;
 use crate::request::EngineError;
 
-/// Maximum rows of one read, and transactions of one order.
+/// Maximum rows of one read, and transactions of one command.
 const PAGE_ROWS_MAX: usize = 256;
 
 /// Binary ids of transactions, by the partition of their first part.
@@ -51,7 +51,8 @@ impl Erasures {
     pub(super) async fn erase_postponed(&self, postponed: PostponedIds) -> Result<(), EngineError> {
         for (partition, ids) in postponed {
             for page in ids.chunks(PAGE_ROWS_MAX) {
-                self.order(partition, ErasureOrder { postponed: page.to_vec(), ..ErasureOrder::default() }).await?;
+                self.propose(partition, ErasureCommand { postponed: page.to_vec(), ..ErasureCommand::default() })
+                    .await?;
             }
         }
         // A try may have sent its next part meanwhile.

@@ -23,7 +23,7 @@ const CONFIRM_INTERVAL: Duration = Duration::from_millis(20);
 const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl Holds {
-    /// Runs until the node stops. See [`abide_model::hold::HoldOrder::widen_at`].
+    /// Runs until the node stops. See [`abide_model::hold::HoldCommand::widen_at`].
     #[boxed]
     pub async fn keep(self, widen_at: u32, stop: Stop) {
         let observe = async {
@@ -33,8 +33,8 @@ impl Holds {
                 sleep(CHECK_INTERVAL).await;
             }
         };
-        // These orders wait for a quorum, and a failed one is repeated in the next round.
-        let order = async {
+        // These commands wait for a quorum, and a failed one is repeated in the next round.
+        let command = async {
             self.confirm_at_start().await;
             loop {
                 let _ = self.report_deaths(widen_at).await;
@@ -45,7 +45,7 @@ impl Holds {
         tokio::select! {
             () = stop.requested() => {}
             _ = observe => {}
-            _ = order => {}
+            _ = command => {}
         }
     }
 

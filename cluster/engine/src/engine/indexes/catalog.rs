@@ -1,7 +1,7 @@
 //! Adds, lists and drops indexes.
 //!
 //! Each partition stores its own definitions. [`CATALOG_PARTITION`] receives an index last and loses it first, so an
-//! interrupted order leaves no incomplete index that queries could find.
+//! interrupted command leaves no incomplete index that queries could find.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use abide_macros::boxed;
 use abide_model::command::Body;
 use abide_model::effect::Answer;
 use abide_model::id::{Millis, NodeId, PartitionId};
-use abide_model::index::{IndexDefinition, IndexDefinitionRow, IndexId, IndexOrder, IndexOrigin, IndexPhase};
+use abide_model::index::{IndexCommand, IndexDefinition, IndexDefinitionRow, IndexId, IndexOrigin, IndexPhase};
 use abide_model::table::IndexDefinitions;
 use abide_model::{error, level};
 use futures_util::future::try_join_all;
@@ -79,13 +79,13 @@ impl Indexes {
         })?;
         self.check_level()?;
         let Some(upgraded) = self.upgraded(&definition) else {
-            return self.order_all(IndexOrder::adding(definition, origin)).await;
+            return self.propose_all(IndexCommand::adding(definition, origin)).await;
         };
         // The earlier version answers during an upgrade, and must not stay public against the operator's order.
         if self.usable_rows().await?.iter().any(|row| row.definition == definition && row.origin() != origin) {
-            self.order_all(IndexOrder::dropping(definition)).await?;
+            self.propose_all(IndexCommand::dropping(definition)).await?;
         }
-        self.order_all(IndexOrder::adding(upgraded, origin)).await
+        self.propose_all(IndexCommand::adding(upgraded, origin)).await
     }
 
     /// Starts to drop the versions of an index that no running node declares.
@@ -115,10 +115,10 @@ impl Indexes {
         let declared = self.declared_anywhere().await?;
         versions.retain(|stored| !declared.contains(&stored.definition.id()));
         for stored in &versions {
-            self.order_all(IndexOrder::dropping(stored.definition.clone())).await?;
+            self.propose_all(IndexCommand::dropping(stored.definition.clone())).await?;
             // Another node may have started the upgrade after the versions were listed.
             if let Some(upgraded) = self.upgraded(&stored.definition).filter(|_| stored.origin != IndexOrigin::Code) {
-                self.order_all(IndexOrder::dropping(upgraded)).await?;
+                self.propose_all(IndexCommand::dropping(upgraded)).await?;
             }
         }
         Ok(versions.len())
@@ -187,14 +187,14 @@ impl Indexes {
         Ok(self.0.router.host().format().level().require(level::INDEXES, "without indexes")?)
     }
 
-    /// Applies an order to one partition after the other, so the first one decides between two indexes of one name.
-    pub(super) async fn order_all(&self, order: IndexOrder) -> Result<(), EngineError> {
+    /// Applies a command to one partition after the other, so the first one decides between two indexes of one name.
+    pub(super) async fn propose_all(&self, command: IndexCommand) -> Result<(), EngineError> {
         let mut partitions: Vec<_> = self.partitions().collect();
-        if !order.drops {
+        if !command.drops {
             partitions.reverse();
         }
         for (done, partition) in partitions.into_iter().enumerate() {
-            let body = Body::Index(Box::new(order.clone()));
+            let body = Body::Index(Box::new(command.clone()));
             let mut answer = self.0.router.route_control(partition, body.clone()).await;
             if answer == Err(Refusal::OutcomeUnknown) {
                 answer = self.0.router.route_control(partition, body).await;

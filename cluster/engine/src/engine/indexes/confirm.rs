@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use abide_model::backoff::Backoff;
 use abide_model::id::PartitionId;
-use abide_model::index::{IndexDefinition, IndexDefinitionRow, IndexOrder, IndexPhase};
+use abide_model::index::{IndexCommand, IndexDefinition, IndexDefinitionRow, IndexPhase};
 use abide_model::table::{Direction, Sequences};
 use futures_util::future::{join_all, try_join_all};
 use tokio::time::sleep;
@@ -53,7 +53,7 @@ impl Indexes {
                 return Ok(());
             } else if rows.iter().all(|row| row.claim_cursor.is_none()) {
                 self.await_sent_messages().await?;
-                return self.order_all(IndexOrder::confirming(definition.clone())).await;
+                return self.propose_all(IndexCommand::confirming(definition.clone())).await;
             } else {
                 sleep(POLL_INTERVAL).await;
             }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use abide_macros::boxed;
-use abide_model::index::{IndexDefinition, IndexId, IndexOrder, IndexOrigin};
+use abide_model::index::{IndexCommand, IndexDefinition, IndexId, IndexOrigin};
 use futures_util::future::join3;
 use tokio::time::sleep;
 
@@ -56,7 +56,7 @@ impl Indexes {
         }
     }
 
-    /// Each process orders even a complete index once, so that the partitions know which version ran last.
+    /// Each process sends one command even for a complete index, so that the partitions know which version ran last.
     async fn declare_all(&self, ordered: &mut BTreeSet<IndexId>) -> Result<(), EngineError> {
         self.check_level()?;
         let stored = self.list().await?;
@@ -96,7 +96,7 @@ impl Indexes {
         if !self.is_complete(definition, stored) {
             self.drop_earlier(definition, stored.to_vec()).await;
         }
-        self.order_all(IndexOrder::adding(definition.clone(), IndexOrigin::Code)).await
+        self.propose_all(IndexCommand::adding(definition.clone(), IndexOrigin::Code)).await
     }
 
     /// Every version slows the writes. Only the ready one that ran last stays, for a rollback and as a substitute.

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use abide_model::backoff::Backoff;
-use abide_model::index::{IndexDefinition, IndexOrder, IndexOrigin};
+use abide_model::index::{IndexCommand, IndexDefinition, IndexOrigin};
 use abide_model::level;
 use tokio::time::sleep;
 
@@ -49,9 +49,11 @@ impl Indexes {
     ) -> Result<(), EngineError> {
         let needed = earlier.maintained_partitions();
         match stored.iter().find(|index| index.definition == upgraded) {
-            Some(new) if new.ready >= needed => self.order_all(IndexOrder::dropping(earlier.definition.clone())).await,
+            Some(new) if new.ready >= needed => {
+                self.propose_all(IndexCommand::dropping(earlier.definition.clone())).await
+            }
             Some(new) if new.maintained_partitions() >= needed => Ok(()),
-            _ => self.order_all(IndexOrder::upgrading(upgraded)).await,
+            _ => self.propose_all(IndexCommand::upgrading(upgraded)).await,
         }
     }
 

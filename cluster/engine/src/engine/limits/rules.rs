@@ -2,12 +2,12 @@
 
 use abide_host::Refusal;
 use abide_macros::boxed;
-use abide_model::command::{Body, Control, MetaAction, MetaOrder};
+use abide_model::command::{Body, Control, MetaAction, MetaCommand};
 use abide_model::effect::Answer;
 use abide_model::id::PartitionId;
 use abide_model::level;
 use abide_model::permit::{Claimant, PermitAction, PermitMessage};
-use abide_model::scope_rule::{self, ScopeRuleOrder, ScopeRulesRow};
+use abide_model::scope_rule::{self, ScopeRuleCommand, ScopeRulesRow};
 use abide_model::table::ScopeRules;
 use abide_model::view::View as _;
 
@@ -31,10 +31,10 @@ impl ClusterLimits {
 
     /// Changes rules, and returns all of them.
     #[boxed]
-    pub async fn change_rules(&self, order: ScopeRuleOrder) -> Result<ScopeRulesRow, EngineError> {
+    pub async fn change_rules(&self, command: ScopeRuleCommand) -> Result<ScopeRulesRow, EngineError> {
         self.router.cluster().level().require(level::SCOPE_RULES, "without limit rules")?;
-        let body = Body::Meta(MetaOrder::new(MetaAction::ScopeRules(order)));
-        if let Answer::Refused(failure) = self.router.order_in(PartitionId::META, body).await? {
+        let body = Body::Meta(MetaCommand::new(MetaAction::ScopeRules(command)));
+        if let Answer::Refused(failure) = self.router.propose_in(PartitionId::META, body).await? {
             return Err(failure.into());
         }
         let rules = self.rules().await.map_err(|_| Refusal::OutcomeUnknown)?;
@@ -54,8 +54,8 @@ impl ClusterLimits {
                     let key = limit.partition_key();
                     let update =
                         PermitMessage { action: PermitAction::Update.into(), limit, claimant: Claimant::default() };
-                    let order = Control { release: Some(Box::new(update)), ..Control::default() };
-                    self.router.order_at(key, Body::Control(order)).await?;
+                    let command = Control { release: Some(Box::new(update)), ..Control::default() };
+                    self.router.propose_at(key, Body::Control(command)).await?;
                 }
             }
             after = page.next;

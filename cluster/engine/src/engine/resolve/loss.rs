@@ -22,7 +22,7 @@ impl Engine {
             let delivery = Deliver { from, first: taken().await? + 1, messages: vec![blank.clone()], cut: 0 };
             while taken().await? < delivery.first {
                 // A delivery has no answer.
-                let _ = timeout(RETRY_INTERVAL, self.order_in(to, Body::Deliver(delivery.clone()))).await;
+                let _ = timeout(RETRY_INTERVAL, self.propose_in(to, Body::Deliver(delivery.clone()))).await;
             }
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use abide_model::command::{Body, MetaAction, MetaOrder, PinLeader};
+use abide_model::command::{Body, MetaAction, MetaCommand, PinLeader};
 use abide_model::id::PartitionId;
 use tokio::time::{sleep, timeout};
 
@@ -39,10 +39,12 @@ impl SimulatedCluster {
             if pinned != Some(view.node()) {
                 is_complete = false;
                 let pin = PinLeader { partition: partition.0, node: view.node().0 };
-                let order = Body::Meta(MetaOrder::new(MetaAction::Pin(pin)));
-                // The next round repeats a refused or lost order.
-                let _ = self
-                    .with_engine(place, |engine| async move { engine.order_in(PartitionId::META, order).await.is_ok() })
+                let command = Body::Meta(MetaCommand::new(MetaAction::Pin(pin)));
+                // The next round repeats a refused or lost command.
+                let _ =
+                    self.with_engine(place, |engine| async move {
+                        engine.propose_in(PartitionId::META, command).await.is_ok()
+                    })
                     .await;
             }
             if view.route(partition) != Route::Here {

@@ -6,7 +6,7 @@ use abide_api::{Time, UploadedLog};
 use abide_model::erasure::KeySelection;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::image::StateImage;
-use abide_restore::replay::{AppliedCommand, Replay, ReplayObserver, ReplayOrder, ReplayProgress};
+use abide_restore::replay::{AppliedCommand, LogReplayOptions, Replay, ReplayObserver, ReplayProgress};
 use abide_restore::{ErasureScope, RestoreError, SavedErasures, UndoneErasures};
 use abide_snapshot::{LOG_SEARCH_DEPTH, LogRange, Repository};
 use serde::Serialize;
@@ -264,9 +264,9 @@ impl ContinuousLog {
         let partition_count = self.partition_count();
         let partitions = selection.partitions(partition_count);
         let folder = std::env::temp_dir();
-        let order = ReplayOrder { partitions: &partitions, from, until, folder: &folder };
+        let options = LogReplayOptions { partitions: &partitions, from, until, folder: &folder };
         let mut relay = ReplayRelay::new(progress, None);
-        let mut replay = Replay::open(&self.repository, order, &mut relay).await?;
+        let mut replay = Replay::open(&self.repository, options, &mut relay).await?;
         replay.advance(from, &mut relay)?;
         Ok(PastTables { replay, partition_count })
     }

@@ -35,7 +35,7 @@ pub(crate) const LISTED_MAX: usize = 1_000;
 const SAMPLES_MAX: usize = 10;
 const SAMPLE_DIFFERENCES_MAX: usize = 8;
 
-pub(crate) struct RepairOrder {
+pub(crate) struct RepairOptions {
     pub(crate) selection: ObjectSelection,
     pub(crate) as_of: Millis,
     pub(crate) changed_by: Option<String>,
@@ -191,7 +191,7 @@ impl ChangeMarks {
 
 /// The changes after the restored time.
 struct LaterChanges<'a> {
-    order: &'a RepairOrder,
+    options: &'a RepairOptions,
     /// By the hash of the key, because keys can be long.
     marks: BTreeMap<u128, ChangeMarks>,
     /// The keys that `changed_by` has changed. Some may have state at neither end of the period.
@@ -216,7 +216,7 @@ impl LaterChanges<'_> {
 
 impl PastObserver for LaterChanges<'_> {
     fn command(&mut self, time: Millis, applied: &AppliedCommand<'_>) -> Result<(), CliError> {
-        let RepairOrder { selection, changed_by, until, .. } = self.order;
+        let RepairOptions { selection, changed_by, until, .. } = self.options;
         steps(applied, selection)?.iter().try_for_each(|step| self.links.add(step))?;
         for change in changes(time, applied, selection, 1)? {
             let marks = self.marks_mut(&change.key)?;
@@ -260,7 +260,7 @@ impl PastObserver for LaterChanges<'_> {
     }
 
     fn changed_in_gap(&mut self, time: Millis, key: &str) -> Result<(), CliError> {
-        if self.order.changed_by.is_some() || self.marks(key).was_replaced {
+        if self.options.changed_by.is_some() || self.marks(key).was_replaced {
             self.marks_mut(key)?.last_other_at = time;
         }
         Ok(())
@@ -269,7 +269,7 @@ impl PastObserver for LaterChanges<'_> {
 
 /// Compares the selection at the restored time with the end of the log.
 pub(crate) struct RepairPlanner<'a> {
-    order: &'a RepairOrder,
+    options: &'a RepairOptions,
     earlier: &'a PastTables,
     latest: PastTables,
     later: LaterChanges<'a>,
@@ -285,15 +285,15 @@ impl<'a> RepairPlanner<'a> {
     /// Fails if the log ends before `now`, because the live objects could differ from its end in unknown ways.
     pub(crate) async fn replay(
         log: &ContinuousLog,
-        order: &'a RepairOrder,
+        options: &'a RepairOptions,
         earlier: &'a PastTables,
         now: Millis,
         progress: ProgressSink<'_>,
     ) -> Result<Self, CliError> {
-        let victims = order.changed_by.is_some().then(RecordSpool::new).transpose()?;
+        let victims = options.changed_by.is_some().then(RecordSpool::new).transpose()?;
         let mut later =
-            LaterChanges { order, marks: BTreeMap::new(), victims, links: ObjectLinks::new()?, unknown: Vec::new() };
-        let latest = log.walk(&order.selection, order.as_of, now.max(order.as_of), &mut later, progress).await?;
+            LaterChanges { options, marks: BTreeMap::new(), victims, links: ObjectLinks::new()?, unknown: Vec::new() };
+        let latest = log.walk(&options.selection, options.as_of, now.max(options.as_of), &mut later, progress).await?;
         let latest = latest.ok_or_else(|| CliError::Usage("the backup has no log after `--as-of`".to_owned()))?;
         if let Some(period) = later.unknown.iter().find(|period| period.until.0 >= now) {
             let message = format!(
@@ -302,8 +302,8 @@ impl<'a> RepairPlanner<'a> {
             );
             return Err(CliError::Offline { message, code: "RS012" });
         }
-        let plan = RepairPlan { as_of: Time(order.as_of), ..RepairPlan::default() };
-        Ok(Self { order, earlier, latest, later, plan, requests: 0 })
+        let plan = RepairPlan { as_of: Time(options.as_of), ..RepairPlan::default() };
+        Ok(Self { options, earlier, latest, later, plan, requests: 0 })
     }
 
     pub(crate) fn changed_objects(&self) -> u64 {
@@ -320,7 +320,7 @@ impl<'a> RepairPlanner<'a> {
         &mut self,
         mut live: impl FnMut(&[String]) -> Result<Vec<Option<StateDigest>>, CliError>,
     ) -> Result<RecordSpool<RepairCandidate>, CliError> {
-        let selection = &self.order.selection;
+        let selection = &self.options.selection;
         let mut candidates = RecordSpool::new()?;
         let mut unchanged = 0;
         let victims = self.later.victims.take();
@@ -366,8 +366,8 @@ impl<'a> RepairPlanner<'a> {
     /// Returns whether an object may have its earlier state only because the selected handler has undone other changes.
     fn may_have_lost_work(&self, key: &str) -> Result<bool, ReadError> {
         let marks = self.later.marks(key);
-        let is_doubtful = self.order.changed_by.is_some() && !self.order.overwrites && marks.has_other_changes();
-        Ok(is_doubtful && marks.repaired_to != fingerprint(self.earlier.of(key), &self.order.selection.object(key))?)
+        let is_doubtful = self.options.changed_by.is_some() && !self.options.overwrites && marks.has_other_changes();
+        Ok(is_doubtful && marks.repaired_to != fingerprint(self.earlier.of(key), &self.options.selection.object(key))?)
     }
 
     /// Returns the plan and its objects. `erasures` must include all that the store recorded before the candidates were read.
@@ -376,7 +376,7 @@ impl<'a> RepairPlanner<'a> {
         candidates: RecordSpool<RepairCandidate>,
         mut erasures: SavedErasures,
     ) -> Result<(RepairPlan, RecordSpool<RepairCandidate>), CliError> {
-        let RepairOrder { selection, as_of, .. } = self.order;
+        let RepairOptions { selection, as_of, .. } = self.options;
         self.latest.add_logged_erasures(selection, &mut erasures)?;
         erasures.check_undone()?;
         let mut planned = RecordSpool::new()?;
@@ -410,10 +410,10 @@ impl<'a> RepairPlanner<'a> {
     /// Lists an object that must not or cannot be restored, and returns whether it has done so.
     fn leave_out(&mut self, candidate: &RepairCandidate) -> Result<bool, CliError> {
         let key = candidate.key.clone();
-        let object = self.order.selection.object(&key);
+        let object = self.options.selection.object(&key);
         let earlier = self.earlier.of(&key);
         let marks = self.later.marks(&key);
-        let keeps_changes = !self.order.overwrites;
+        let keeps_changes = !self.options.overwrites;
         if keeps_changes
             && marks.repaired_to != 0
             && [marks.undamaged, fingerprint(earlier, &object)?].contains(&marks.repaired_to)
@@ -438,7 +438,7 @@ impl<'a> RepairPlanner<'a> {
     }
 
     fn add_restored(&mut self, key: String) -> Result<(), CliError> {
-        let object = self.order.selection.object(&key);
+        let object = self.options.selection.object(&key);
         let old = self.latest.of(&key);
         let new = self.earlier.of(&key);
         let image = StateImage::read(new, &object)?;

@@ -15,7 +15,7 @@ use crate::context::CliContext;
 use crate::error::CliError;
 use crate::parallel::in_parallel;
 use crate::state::past::PastTables;
-use crate::state::past::plan::{CountedList, RepairCandidate, RepairOrder, request_bytes};
+use crate::state::past::plan::{CountedList, RepairCandidate, RepairOptions, request_bytes};
 use crate::state::past::spool::RecordSpool;
 use crate::state::progress::ProgressBar;
 use crate::text::clean;
@@ -52,7 +52,7 @@ struct RepairConflict {
 
 pub(super) struct RepairSender<'a> {
     pub(super) context: &'a CliContext,
-    pub(super) order: &'a RepairOrder,
+    pub(super) options: &'a RepairOptions,
     pub(super) earlier: &'a PastTables,
     pub(super) bar: &'a ProgressBar,
 }
@@ -67,7 +67,7 @@ struct RepairRound {
 impl RepairSender<'_> {
     /// Returns `None` for an object that is changing or being erased.
     pub(super) fn digests(&self, keys: &[String]) -> Result<Vec<Option<StateDigest>>, CliError> {
-        let service = self.order.selection.service.as_str();
+        let service = self.options.selection.service.as_str();
         let admin = self.context.admin.clone();
         in_parallel(keys, move |key| {
             match admin.get::<StateDigest>(&Path::of(["services", service, "digest"]).with("key", Some(key))) {
@@ -122,7 +122,7 @@ impl RepairSender<'_> {
                 Err(error) => self.settle(candidate, Err(error), round)?,
             }
         }
-        let path = &Path::of(["services", &self.order.selection.service, "restore"]);
+        let path = &Path::of(["services", &self.options.selection.service, "restore"]);
         let admin = self.context.admin.clone();
         // The refusal of one object must not stop the others.
         let answers = in_parallel(&batch, move |(_, request)| {
@@ -166,10 +166,10 @@ impl RepairSender<'_> {
     fn prepare(&self, candidate: &RepairCandidate) -> Result<StateRestore, CliError> {
         let RepairCandidate { key, version } = candidate;
         let view = self.earlier.of(key);
-        let object = self.order.selection.object(key);
+        let object = self.options.selection.object(key);
         let image = StateImage::read(view, &object)?;
         let version = version.clone().expect("a planned object has a version");
-        let mut request = StateRestore::new(key.clone(), version, Time(self.order.as_of), &image);
+        let mut request = StateRestore::new(key.clone(), version, Time(self.options.as_of), &image);
         let inline_max = if request_bytes(&image) <= BODY_BYTES_MAX / 2 { INLINE_COLLECTIONS_MAX } else { 0 };
         let mut collections = std::mem::take(&mut request.collections);
         for (number, (row, collection)) in image.collections.iter().zip(&mut collections).enumerate() {
@@ -202,7 +202,7 @@ impl RepairSender<'_> {
             staged: collection.staged.clone(),
             entries,
         };
-        let path = Path::of(["services", &self.order.selection.service, "restore", "portions"]);
+        let path = Path::of(["services", &self.options.selection.service, "restore", "portions"]);
         Ok(self.context.admin.request_with::<PortionStaged>(&Method::POST, &path, &portion)?.read().staged)
     }
 }

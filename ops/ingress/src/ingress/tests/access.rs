@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use abide_model::command::{Body as Order, MetaAction, MetaOrder, SetSetting};
+use abide_model::command::{Body as Order, MetaAction, MetaCommand, SetSetting};
 use abide_model::id::PartitionId;
 use abide_model::protocol::caller;
 use abide_model::quota::QuotaSubject;
@@ -91,7 +91,7 @@ impl TestIngress {
 
     pub(super) async fn set_quota(&self, subject: QuotaSubject<'_>, limits: &str) {
         let action = MetaAction::SetSetting(SetSetting { name: subject.setting(), value: Some(limits.to_owned()) });
-        self.node.engine.order_in(PartitionId::META, Order::Meta(MetaOrder::new(action))).await.unwrap();
+        self.node.engine.propose_in(PartitionId::META, Order::Meta(MetaCommand::new(action))).await.unwrap();
         while self.node.engine.cluster().quotas().get(subject).is_none() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }

@@ -5,7 +5,7 @@ use abide::prelude::*;
 use abide::testing::cluster::{ClusterPlan, SimulatedCluster};
 use abide_model::command::Body;
 use abide_model::id::PartitionId;
-use abide_model::index::{IndexDefinition, IndexField, IndexOrder, IndexOrigin, ValueKind};
+use abide_model::index::{IndexCommand, IndexDefinition, IndexField, IndexOrigin, ValueKind};
 use tokio::time::sleep;
 
 const PARTITIONS: u32 = 2;
@@ -21,16 +21,16 @@ fn earlier_time_index_after_an_interrupted_rebuild_is_replaced_and_stays_public(
         ..IndexDefinition::default()
     };
     let upgraded = earlier.upgraded().unwrap();
-    let added = IndexOrder::adding(earlier, IndexOrigin::OperatorPublic);
+    let added = IndexCommand::adding(earlier, IndexOrigin::OperatorPublic);
     let mut plan = ClusterPlan::new(Registry::builder().build(), 1);
     plan.partitions = PARTITIONS;
     SimulatedCluster::run(plan, async |cluster| {
         let node = cluster.add(Duration::ZERO);
         sleep(SETTLE).await;
-        for (partition, order) in [(0, added.clone()), (1, added), (0, IndexOrder::upgrading(upgraded.clone()))] {
-            let body = Body::Index(Box::new(order));
-            let answer =
-                cluster.with_engine(node, |engine| async move { engine.order_in(PartitionId(partition), body).await });
+        for (partition, command) in [(0, added.clone()), (1, added), (0, IndexCommand::upgrading(upgraded.clone()))] {
+            let body = Body::Index(Box::new(command));
+            let answer = cluster
+                .with_engine(node, |engine| async move { engine.propose_in(PartitionId(partition), body).await });
             answer.await.unwrap().unwrap();
         }
         cluster.kill(node);

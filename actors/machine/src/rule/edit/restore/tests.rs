@@ -1,10 +1,10 @@
 use abide_model::collection::{EntryChange, index_key};
 use abide_model::command::{Body, Deliver, FieldChange, Invoke, OutboxAck, OutcomeKind, StateVersion, Verb};
-use abide_model::erasure::{Erasure, ErasureOrder, KeySelection};
+use abide_model::erasure::{Erasure, ErasureCommand, KeySelection};
 use abide_model::id::{PartitionId, PartitionKey};
 use abide_model::image::StateImage;
 use abide_model::index::claim::UniqueValue;
-use abide_model::index::{IndexDefinition, IndexField, IndexOrder, ValueKind};
+use abide_model::index::{IndexCommand, IndexDefinition, IndexField, ValueKind};
 use abide_model::table::{Claims, Outbox};
 
 use super::*;
@@ -108,7 +108,7 @@ fn erasure_removes_portions_and_refuses_earlier_plans() {
     world.apply(portion(1, 0..4));
     let id = ErasureId::new(Millis(NOW + 1), 1).to_bytes();
     let start = Some(Erasure { id, keys: KeySelection::key("S", "k"), started_by: Bytes::new() });
-    world.at(NOW + 1).apply(Body::Erasure(Box::new(ErasureOrder { start, ..ErasureOrder::default() })));
+    world.at(NOW + 1).apply(Body::Erasure(Box::new(ErasureCommand { start, ..ErasureCommand::default() })));
     world.apply(fields(2, None, vec![set("a", "1")]));
     fire_all(&mut world, NOW + 2);
     world.apply(fields(3, None, vec![set("a", "1")]));
@@ -189,8 +189,11 @@ fn unique_value_keeps_the_key_until_its_grant_or_a_cancellation() {
     for is_cancelled in [false, true] {
         let mut worlds = [World::of(home, 2), World::of(1 - home, 2)];
         for world in &mut worlds {
-            world.apply(Body::Index(Box::new(IndexOrder { definition: definition.clone(), ..IndexOrder::default() })));
-            world.apply(Body::Index(Box::new(IndexOrder::confirming(definition.clone()))));
+            world.apply(Body::Index(Box::new(IndexCommand {
+                definition: definition.clone(),
+                ..IndexCommand::default()
+            })));
+            world.apply(Body::Index(Box::new(IndexCommand::confirming(definition.clone()))));
         }
         // The step takes the key from a turn of a paused handler.
         worlds[0].apply(invoked(Invoke { id: bytes(id_of_k(9)), ..invoke(9, turn_on("k")) }));

@@ -10,7 +10,7 @@ use crate::{RestoreError, UndoneErasures};
 
 /// The parameters for filling a store from snapshots.
 #[derive(Clone, Debug)]
-pub struct FillOrder {
+pub struct FillOptions {
     /// The moment to restore. Without a log, the snapshots created after it are ignored.
     pub as_of: Option<Millis>,
     /// Takes each partition's newest snapshot instead of a cut. This restores newer data, but may lose messages between
@@ -68,7 +68,7 @@ pub enum LogUse {
     Ignore,
 }
 
-impl FillOrder {
+impl FillOptions {
     /// Returns the partitions to load, out of `count`.
     pub(crate) fn partitions(&self, count: u32) -> Result<Vec<PartitionId>, RestoreError> {
         let loaded: Vec<_> = (0..count).map(PartitionId).filter(|id| !self.without.contains(id)).collect();
