@@ -10,7 +10,7 @@
 //! | `lanes` | the threads for those, and for checks of requests |
 //! | `blocking` | the threads for blocking steps |
 //! | `crashes` | the file that names the code which ended the process |
-//! | `cut_offs` | counts the steps that could not finish |
+//! | `interruptions` | counts the steps that could not finish |
 //! | `memory` | finds the call that makes the process grow |
 //! | `silent` | lists the steps that make no progress |
 //! | `warnings` | limits the log lines of each handler |
@@ -32,8 +32,8 @@
 
 mod blocking;
 mod crashes;
-mod cut_offs;
 mod holds;
+mod interruptions;
 mod lanes;
 pub(crate) mod marker;
 mod memory;
@@ -55,8 +55,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 pub use self::crashes::{CrashFile, NodeFacts, Verdict};
-pub use self::cut_offs::{CutOffLog, CutOffReport};
 pub use self::holds::KnownHolds;
+pub use self::interruptions::{InterruptionLog, InterruptionReport};
 pub(crate) use self::lanes::{JobSource, LaneCache, LaneKey};
 pub(crate) use self::silent::SilentListing;
 pub use self::silent::SilentStep;
@@ -79,7 +79,7 @@ struct ContainmentInner {
     lanes: lanes::SideLanes,
     blocking: blocking::ThreadPermits,
     crashes: CrashFile,
-    cut_offs: CutOffLog,
+    interruptions: InterruptionLog,
     silent_steps: silent::SilentSteps,
     warnings: warnings::WarningBudget,
     /// Apart from `watchdog`, because the report of a death must not wait for a thread that allocates.
@@ -113,8 +113,8 @@ impl Containment {
     }
 
     #[must_use]
-    pub fn cut_offs(&self) -> &CutOffLog {
-        &self.0.cut_offs
+    pub fn interruptions(&self) -> &InterruptionLog {
+        &self.0.interruptions
     }
 
     /// Returns the calls that block threads of this node now, oldest first.

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc as blocking;
 use std::time::Instant;
 
-use abide_model::handover::CutReason;
+use abide_model::handover::InterruptReason;
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
 use abide_model::protocol::Failure;
 use abide_model::table::Awaiting;
@@ -175,7 +175,7 @@ impl HostHandle {
         let partitions = settings.partitions;
         // Dashboards expect these counters on every node.
         SpanMetrics::new();
-        CutReason::ALL.into_iter().for_each(|reason| steps_cut_off(reason).increment(0));
+        InterruptReason::ALL.into_iter().for_each(|reason| steps_cut_off(reason).increment(0));
         Self(Arc::new(HostChannels {
             shards,
             layout: ThreadLayout::new(partitions, settings.locality.drivers(), settings.threads),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use ::metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use abide_model::collection::CollectionChange;
-use abide_model::handover::CutReason;
+use abide_model::handover::InterruptReason;
 use abide_model::hold::{HoldScope, SlowCall};
 use abide_sdk::service::ServiceDescriptor;
 
@@ -109,7 +109,7 @@ impl ShardMetrics {
     }
 }
 
-pub(crate) fn steps_cut_off(reason: CutReason) -> Counter {
+pub(crate) fn steps_cut_off(reason: InterruptReason) -> Counter {
     counter!(STEPS_CUT_OFF, "reason" => reason.word())
 }
 

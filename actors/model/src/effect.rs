@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::command::{OutboxMessage, Outcome, Target};
 use crate::erasure::Erasure;
-use crate::handover::CutOff;
+use crate::handover::InterruptedSteps;
 use crate::id::{ActivationId, InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId};
 use crate::protocol::{Code, Failure, Header, Input};
 use crate::raw::ReadError;
@@ -137,7 +137,7 @@ pub enum Effect {
     },
     Warn(Box<RuleWarning>),
     /// The next attempt repeats steps of the last one.
-    CutOff(Box<CutOff>),
+    InterruptedSteps(Box<InterruptedSteps>),
     /// A span of a sampled invocation ended. A new leader does not repeat it.
     SpanEnded(Box<Span>),
     /// This partition has begun its share of an erasure, which may now be acknowledged. Every replica reports it to

@@ -10,7 +10,7 @@ use crate::id::InvocationId;
 pub const LEASE_MS: u64 = 5_000;
 /// Maximum steps that [`OpenSteps`] names.
 const NAMED_STEPS_MAX: usize = 8;
-/// Bytes to which it cuts each name.
+/// Bytes to which [`OpenSteps`] truncates each name.
 const NAME_BYTES_MAX: usize = 100;
 
 /// Announces the end of a leadership. From here on, the leader starts no attempts.
@@ -62,7 +62,7 @@ pub struct AttemptYield {
     pub term: u64,
     /// The steps that could not finish.
     #[prost(message, optional, tag = "3")]
-    pub cut_off: Option<OpenSteps>,
+    pub interrupted: Option<OpenSteps>,
 }
 
 /// The speed with which an attempt must end. It always ends as soon as no step runs.
@@ -73,7 +73,7 @@ pub enum Urgency {
     AtRest = 0,
     /// Its node is stopping. A step starts only if the running ones cannot finish without it.
     NoNewSteps = 1,
-    /// The running steps are cut off.
+    /// The running steps are interrupted.
     Now = 2,
 }
 
@@ -108,12 +108,12 @@ pub struct LeaseRow {
     pub relayed: u32,
     /// Set if the attempt has ended under a leader that was leaving. The next leader reports these steps.
     #[prost(message, optional, tag = "3")]
-    pub cut_off: Option<OpenSteps>,
+    pub interrupted: Option<OpenSteps>,
 }
 
 /// The reason why steps ended without a result. They run again in the next attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum CutReason {
+pub enum InterruptReason {
     Stopped,
     HandoverLost,
     LeaderLost,
@@ -121,7 +121,7 @@ pub enum CutReason {
     Blocked,
 }
 
-impl CutReason {
+impl InterruptReason {
     pub const ALL: [Self; 5] = [Self::Stopped, Self::HandoverLost, Self::LeaderLost, Self::Held, Self::Blocked];
 
     /// Returns the label in metrics.
@@ -163,13 +163,13 @@ impl CutReason {
     }
 }
 
-/// An attempt that ended while its steps ran.
+/// The steps that were running when their attempt ended. The manual and the metrics call them "cut off".
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CutOff {
+pub struct InterruptedSteps {
     pub invocation: InvocationId,
     pub service: String,
     pub handler: String,
-    pub reason: CutReason,
-    /// See [`CutReason::sentence`].
+    pub reason: InterruptReason,
+    /// See [`InterruptReason::sentence`].
     pub steps: Option<OpenSteps>,
 }

@@ -59,7 +59,7 @@ use std::time::Duration;
 use abide_host::{Completion, HostEvent, HostHandle};
 use abide_model::command::Body;
 use abide_model::effect::Effect;
-use abide_model::handover::{CutOff, CutReason, Urgency};
+use abide_model::handover::{InterruptReason, InterruptedSteps, Urgency};
 use abide_model::id::{PartitionId, ReplicaId};
 use abide_partition::{Dropped, Input, Message, Output};
 use abide_sdk::Registry;
@@ -670,7 +670,7 @@ impl Driver {
             Effect::ScheduleDue { schedule, .. } => due.add_schedule(schedule),
             Effect::TimerFired { due: due_at, at } => due.count_fired_timer(due_at, at),
             Effect::Warn(warning) => host.handle().containment().warn(&warning, crate::clock::now()),
-            Effect::CutOff(cut_off) => report_cut_off(*cut_off, host),
+            Effect::InterruptedSteps(interrupted) => report_interruption(*interrupted, host),
             Effect::SpanEnded(span) => {
                 if let Some(tracer) = host.handle().tracer() {
                     tracer.end(*span);
@@ -741,13 +741,13 @@ impl Driver {
     }
 }
 
-fn report_cut_off(cut_off: CutOff, host: &HostQueue) {
+fn report_interruption(interrupted: InterruptedSteps, host: &HostQueue) {
     // A stopping node logs its own steps, and a lost leader can have had thousands of attempts.
-    if cut_off.reason == CutReason::HandoverLost {
-        let target = format_args!("{}/{}", cut_off.service, cut_off.handler);
-        tracing::warn!(%target, invocation = %cut_off.invocation, "{}", cut_off.reason.sentence(None));
+    if interrupted.reason == InterruptReason::HandoverLost {
+        let target = format_args!("{}/{}", interrupted.service, interrupted.handler);
+        tracing::warn!(%target, invocation = %interrupted.invocation, "{}", interrupted.reason.sentence(None));
     }
-    host.handle().containment().cut_offs().record(cut_off, crate::clock::now());
+    host.handle().containment().interruptions().record(interrupted, crate::clock::now());
 }
 
 #[cfg(any(test, feature = "testing"))]

@@ -53,7 +53,7 @@ mod service;
 pub use bound::{Bound, RequestClass};
 pub use error::{NotSent, PeerError, RequestError, SendError};
 pub use identity::{NodeId, PeerIdentity, ProtocolRange};
-pub use parts::{PartStream, StreamCut};
+pub use parts::{PartStream, StreamTruncated};
 pub use peers::{PeerStatus, Peers};
 pub use refusal::Refusal;
 pub use service::{Declined, PeerCaller, PeerHandler};

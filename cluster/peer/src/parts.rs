@@ -20,7 +20,7 @@ use crate::message::StreamPiece;
 /// A transfer ended before it was complete: the sender gave up, or the connection broke.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the transfer ended before it was complete: {reason}")]
-pub struct StreamCut {
+pub struct StreamTruncated {
     pub reason: String,
 }
 
@@ -32,7 +32,7 @@ pub struct PartStream {
 
 enum PartSource {
     Wire(Box<Streaming<StreamPiece>>),
-    Given(Pin<Box<dyn Stream<Item = Result<Bytes, StreamCut>> + Send>>),
+    Given(Pin<Box<dyn Stream<Item = Result<Bytes, StreamTruncated>> + Send>>),
 }
 
 impl PartStream {
@@ -41,7 +41,7 @@ impl PartStream {
     }
 
     /// Wraps a local stream, for calling a service without a connection.
-    pub fn of(parts: impl Stream<Item = Result<Bytes, StreamCut>> + Send + 'static) -> Self {
+    pub fn of(parts: impl Stream<Item = Result<Bytes, StreamTruncated>> + Send + 'static) -> Self {
         Self { pieces: PartSource::Given(Box::pin(parts)), complete: false }
     }
 
@@ -49,7 +49,7 @@ impl PartStream {
     ///
     /// # Errors
     /// Fails if the transfer ends early. The parts received so far are then incomplete.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, StreamCut> {
+    pub async fn next(&mut self) -> Result<Option<Bytes>, StreamTruncated> {
         if self.complete {
             return Ok(None);
         }
@@ -63,8 +63,8 @@ impl PartStream {
                 Ok(None)
             }
             Ok(Some(piece)) => Ok(Some(piece.part)),
-            Ok(None) => Err(StreamCut { reason: "the sender gave up".to_owned() }),
-            Err(status) => Err(StreamCut { reason: status.message().to_owned() }),
+            Ok(None) => Err(StreamTruncated { reason: "the sender gave up".to_owned() }),
+            Err(status) => Err(StreamTruncated { reason: status.message().to_owned() }),
         }
     }
 }

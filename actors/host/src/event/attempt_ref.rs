@@ -1,7 +1,7 @@
 //! Ends an attempt that has done nothing wrong, so that the next one can start elsewhere or later.
 
 use abide_model::command::{AttemptFailed, Body, Next};
-use abide_model::handover::{AttemptYield, CutReason, KeptAttempt, OpenSteps};
+use abide_model::handover::{AttemptYield, InterruptReason, KeptAttempt, OpenSteps};
 use abide_model::hold::{Hold, HoldCause};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::level::{self, FeatureLevel};
@@ -59,16 +59,16 @@ impl AttemptRef {
     }
 
     /// Returns the request that ends the attempt after [`super::HostEvent::Finish`].
-    pub(crate) fn give_way(&self, level: FeatureLevel, cut_off: Option<OpenSteps>) -> HostRequest {
+    pub(crate) fn give_way(&self, level: FeatureLevel, interrupted: Option<OpenSteps>) -> HostRequest {
         if level.has(level::HANDOVERS) {
             return self.request(Body::Yield(Box::new(AttemptYield {
                 attempt: self.as_kept(),
                 term: self.term,
-                cut_off,
+                interrupted,
             })));
         }
-        match &cut_off {
-            Some(steps) => self.restart(&CutReason::Stopped.sentence(Some(steps)), 0),
+        match &interrupted {
+            Some(steps) => self.restart(&InterruptReason::Stopped.sentence(Some(steps)), 0),
             None => self.restart("interrupted between two steps, because its node stopped", 0),
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use abide_model::command::{Append, AttemptFailed, Body, FlowMessage, HandlerForm, Next, Outcome, OutcomeKind};
 use abide_model::error::{BUILD_TOO_OLD, JOURNAL_MISMATCH};
-use abide_model::handover::{CutOff, CutReason, OpenSteps, Urgency};
+use abide_model::handover::{InterruptReason, InterruptedSteps, OpenSteps, Urgency};
 use abide_model::hold::{CodePhase, Hold};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::index::IndexDefinition;
@@ -193,9 +193,9 @@ impl<P: Port> AttemptTask<P> {
             drop(silence);
             match polled {
                 PollOutcome::Gone => return,
-                PollOutcome::Yielded(cut_off) => {
-                    self.log_cut_off(cut_off.as_ref());
-                    let request = slot.reference.give_way(self.env.settings.format.level(), cut_off);
+                PollOutcome::Yielded(interrupted) => {
+                    self.log_interruption(interrupted.as_ref());
+                    let request = slot.reference.give_way(self.env.settings.format.level(), interrupted);
                     submit_with_retries(&self.env, request, alive).await;
                     return;
                 }
@@ -258,10 +258,10 @@ impl<P: Port> AttemptTask<P> {
     }
 
     /// This warning has no budget, because an operator may have to check each repeated effect.
-    fn log_cut_off(&self, steps: Option<&OpenSteps>) {
+    fn log_interruption(&self, steps: Option<&OpenSteps>) {
         if steps.is_some() {
             let target = format_args!("{}/{}", self.service, self.handler);
-            tracing::warn!(%target, invocation = %self.id, "{}", CutReason::Stopped.sentence(steps));
+            tracing::warn!(%target, invocation = %self.id, "{}", InterruptReason::Stopped.sentence(steps));
         }
     }
 
@@ -270,8 +270,9 @@ impl<P: Port> AttemptTask<P> {
         if steps.is_some() {
             let service = self.service.clone();
             let handler = self.handler.clone();
-            let cut_off = CutOff { invocation: self.id, service, handler, reason: CutReason::Held, steps };
-            self.env.settings.containment.cut_offs().record(cut_off, self.env.now());
+            let interrupted =
+                InterruptedSteps { invocation: self.id, service, handler, reason: InterruptReason::Held, steps };
+            self.env.settings.containment.interruptions().record(interrupted, self.env.now());
         }
     }
 

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use abide_model::handover::{CutOff, CutReason, Urgency};
+use abide_model::handover::{InterruptReason, InterruptedSteps, Urgency};
 use abide_model::hold::SlowCall;
 use abide_model::id::InvocationId;
 use abide_model::table::{Awaiting, JournalRow};
@@ -329,14 +329,14 @@ impl<P: Port> FlowPool<P> {
         placed.lease.revoke();
         self.env.metrics.flow_interruptions.increment(1);
         let (service, handler) = placed.handler.split_once('/').unwrap_or_default();
-        let cut_off = CutOff {
+        let interrupted = InterruptedSteps {
             invocation: placed.reference.id,
             service: service.to_owned(),
             handler: handler.to_owned(),
-            reason: CutReason::Blocked,
+            reason: InterruptReason::Blocked,
             steps: None,
         };
-        settings.containment.cut_offs().record(cut_off, self.env.now());
+        settings.containment.interruptions().record(interrupted, self.env.now());
         // This warning has no budget, because an operator may have to check each repeated effect.
         tracing::warn!(
             handler = placed.handler,

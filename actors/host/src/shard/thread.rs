@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 
-use abide_model::handover::CutReason;
+use abide_model::handover::InterruptReason;
 use abide_sdk::service::Registry;
 use actix::Actor as _;
 use parking_lot::Mutex;
@@ -105,7 +105,7 @@ impl<P> WatchedShard<P> {
         if flows > 0 {
             self.metrics.flows_active.decrement(flows);
             self.metrics.flow_interruptions.increment(flows.into());
-            steps_cut_off(CutReason::Blocked).increment(flows.into());
+            steps_cut_off(InterruptReason::Blocked).increment(flows.into());
             tracing::warn!(flows, "running steps of deployments are repeated, because a turn blocks their thread");
         }
     }

@@ -2,7 +2,7 @@
 
 use abide_model::command::{Append, AttemptFailed, Body};
 use abide_model::effect::{Answer, Effect};
-use abide_model::handover::{AttemptYield, CutReason, Handover, KeptAttempt, Relay};
+use abide_model::handover::{AttemptYield, Handover, InterruptReason, KeptAttempt, Relay};
 use abide_model::id::InvocationId;
 use abide_model::table::{InvocationRow, Invocations, Ready, Status};
 use abide_model::trace::SpanOutcome;
@@ -32,7 +32,7 @@ pub(super) fn relay(txn: &mut Txn<'_>, request: u64, relay: Relay) -> Result<(),
 fn apply_relayed(txn: &mut Txn<'_>, relay: Relay) -> Result<bool, ReadError> {
     let Some((id, _)) = running(txn, &relay.attempt)? else { return Ok(false) };
     let Some(mut ready) = txn.get::<Ready>(&id)? else { return Ok(false) };
-    let Some(lease) = ready.lease.as_mut().filter(|lease| lease.cut_off.is_none()) else { return Ok(false) };
+    let Some(lease) = ready.lease.as_mut().filter(|lease| lease.interrupted.is_none()) else { return Ok(false) };
     lease.expires_at = lease::expiry(txn).0;
     // The sender repeats a command whose answer was lost.
     let body = relay.command.and_then(|command| command.body).filter(|_| relay.sequence == lease.relayed);
@@ -47,13 +47,13 @@ fn apply_relayed(txn: &mut Txn<'_>, relay: Relay) -> Result<bool, ReadError> {
         _ => {}
     }
     let lease = txn.get::<Ready>(&id)?.and_then(|ready| ready.lease);
-    Ok(lease.is_some_and(|lease| lease.cut_off.is_none()))
+    Ok(lease.is_some_and(|lease| lease.interrupted.is_none()))
 }
 
 pub(super) fn end(txn: &mut Txn<'_>, command: AttemptYield) -> Result<(), ReadError> {
-    let AttemptYield { attempt, term, cut_off } = command;
+    let AttemptYield { attempt, term, interrupted } = command;
     let Some((id, mut row)) = running(txn, &attempt)?.filter(|_| term == txn.leader_term()) else { return Ok(()) };
-    match cut_off {
+    match interrupted {
         None => {
             trace::end_attempt(txn, id, &mut row, SpanOutcome::Suspended);
             lease::restart(txn, id, &mut row);
@@ -63,7 +63,7 @@ pub(super) fn end(txn: &mut Txn<'_>, command: AttemptYield) -> Result<(), ReadEr
             lease::grant(txn, id, row.attempt, Some(steps))?;
             txn.emit(Effect::AttemptStopped { invocation: id });
         }
-        Some(steps) => lease::cut_off(txn, id, &mut row, CutReason::Stopped, Some(steps))?,
+        Some(steps) => lease::interrupt(txn, id, &mut row, InterruptReason::Stopped, Some(steps))?,
     }
     Ok(())
 }

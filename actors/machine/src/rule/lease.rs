@@ -4,7 +4,7 @@
 
 use abide_model::command::{Form, Next};
 use abide_model::effect::Effect;
-use abide_model::handover::{CutOff, CutReason, LEASE_MS, LeaseRow, OpenSteps};
+use abide_model::handover::{InterruptReason, InterruptedSteps, LEASE_MS, LeaseRow, OpenSteps};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
 use abide_model::protocol::Failure;
@@ -23,16 +23,17 @@ pub(crate) fn grant(
     txn: &mut Txn<'_>,
     id: InvocationId,
     attempt: u32,
-    cut_off: Option<OpenSteps>,
+    interrupted: Option<OpenSteps>,
 ) -> Result<(), ReadError> {
     let Some(mut ready) = txn.get::<Ready>(&id)? else { return Ok(()) };
     let due = expiry(txn);
     if ready.lease.is_none() {
         set_timer(txn, id, attempt, due)?;
     }
-    let lease = ready.lease.get_or_insert_with(|| Box::new(LeaseRow { expires_at: due.0, relayed: 0, cut_off: None }));
-    if cut_off.is_some() {
-        lease.cut_off = cut_off;
+    let lease =
+        ready.lease.get_or_insert_with(|| Box::new(LeaseRow { expires_at: due.0, relayed: 0, interrupted: None }));
+    if interrupted.is_some() {
+        lease.interrupted = interrupted;
     }
     txn.put::<Ready>(&id, &ready);
     Ok(())
@@ -52,9 +53,9 @@ pub(crate) fn on_timer(txn: &mut Txn<'_>, timer: TimerKey, row: &mut InvocationR
     let id = timer.invocation;
     let lease = txn.get::<Ready>(&id)?.and_then(|ready| ready.lease);
     let Some(lease) = lease.filter(|_| row.attempt == timer.completion) else { return Ok(()) };
-    match lease.cut_off {
-        Some(steps) => cut_off(txn, id, row, CutReason::Stopped, Some(steps)),
-        None if lease.expires_at <= txn.now().0 => cut_off(txn, id, row, CutReason::HandoverLost, None),
+    match lease.interrupted {
+        Some(steps) => interrupt(txn, id, row, InterruptReason::Stopped, Some(steps)),
+        None if lease.expires_at <= txn.now().0 => interrupt(txn, id, row, InterruptReason::HandoverLost, None),
         None => set_timer(txn, id, row.attempt, Millis(lease.expires_at)),
     }
 }
@@ -70,13 +71,13 @@ pub(crate) fn take_over(
     let Some(mut lease) = ready.lease else {
         // Below this level, even a single node that has finished its steps cannot announce its stop.
         if !is_planned && txn.has_level(level::HANDOVERS) {
-            report(txn, id, row, CutReason::LeaderLost, None);
+            report(txn, id, row, InterruptReason::LeaderLost, None);
         }
         restart(txn, id, row);
         return Ok(());
     };
-    if let Some(steps) = lease.cut_off {
-        return cut_off(txn, id, row, CutReason::Stopped, Some(steps));
+    if let Some(steps) = lease.interrupted {
+        return interrupt(txn, id, row, InterruptReason::Stopped, Some(steps));
     }
     // Its node could not renew the lease while the partition had no leader.
     lease.expires_at = expiry(txn).0;
@@ -85,11 +86,11 @@ pub(crate) fn take_over(
 }
 
 /// Starts the next attempt, and records in the history of failures that it repeats steps.
-pub(crate) fn cut_off(
+pub(crate) fn interrupt(
     txn: &mut Txn<'_>,
     id: InvocationId,
     row: &mut InvocationRow,
-    reason: CutReason,
+    reason: InterruptReason,
     steps: Option<OpenSteps>,
 ) -> Result<(), ReadError> {
     let failure = Failure::new(503, reason.sentence(steps.as_ref()));
@@ -99,11 +100,11 @@ pub(crate) fn cut_off(
     Ok(())
 }
 
-fn report(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow, reason: CutReason, steps: Option<OpenSteps>) {
+fn report(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow, reason: InterruptReason, steps: Option<OpenSteps>) {
     let Some(target) = row.target.as_ref().filter(|target| target.form() == Form::Flow) else { return };
     let service = target.service.clone();
     let handler = target.handler.clone();
-    txn.emit(Effect::CutOff(Box::new(CutOff { invocation: id, service, handler, reason, steps })));
+    txn.emit(Effect::InterruptedSteps(Box::new(InterruptedSteps { invocation: id, service, handler, reason, steps })));
 }
 
 /// Replaces a running attempt. Its steps keep their places in the queues of limits.

@@ -87,7 +87,7 @@ proptest! {
         let before = world.rows.clone();
         let term = world.machine.leader_term() + 1;
         let mut effects = world.apply(lead(term));
-        effects.retain(|effect| !matches!(effect, Effect::CutOff(_)));
+        effects.retain(|effect| !matches!(effect, Effect::InterruptedSteps(_)));
         prop_assert_eq!(effects, expected);
         // Only the numbers of attempts that are in flight have changed.
         for (id, mut row) in before.all::<Invocations>() {

@@ -539,7 +539,7 @@ pub(crate) struct Activities {
     #[prost(message, repeated, tag = "4")]
     pub(crate) changed_values: Vec<ChangedValueReport>,
     #[prost(message, repeated, tag = "5")]
-    pub(crate) cut_offs: Vec<abide_host::containment::CutOffReport>,
+    pub(crate) interruptions: Vec<abide_host::containment::InterruptionReport>,
 }
 
 /// See [`abide_sdk::__private::ChangedValue`].

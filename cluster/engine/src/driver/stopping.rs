@@ -18,7 +18,7 @@ pub(crate) enum StopPhase {
     /// Starts no further steps.
     FinishSteps,
     /// Cuts off the remaining steps.
-    CutOff,
+    Interrupt,
 }
 
 /// The work that a driver has left.
@@ -51,7 +51,7 @@ impl StopPhase {
                 handovers.close_all(replicas, attempts)?;
                 attempts.urge(Urgency::NoNewSteps, host);
             }
-            Self::CutOff => {
+            Self::Interrupt => {
                 handovers.close_all(replicas, attempts)?;
                 Handovers::announce_stop(replicas, attempts)?;
                 attempts.urge(Urgency::Now, host);

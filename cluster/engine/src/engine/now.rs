@@ -1,7 +1,6 @@
 //! Summarizes current problems and activity across all partitions.
 
 mod changed_values;
-mod cut_offs;
 mod deadlocks;
 mod duplicates;
 mod erasures;
@@ -10,6 +9,7 @@ mod faulty;
 mod held;
 mod imports;
 mod indexes;
+mod interruptions;
 mod prepared;
 mod projections;
 mod silence;
@@ -119,7 +119,7 @@ impl Overview {
         let mut now = Now { at: Time(clock::now()), ..Now::default() };
         let silences = silence::rows(reports.iter().flat_map(|(_, report)| report.silent.clone()), now.at);
         let changed = changed_values::rows(reports.iter().flat_map(|(_, report)| &report.changed_values).collect());
-        let cut_offs = cut_offs::rows(reports.iter().flat_map(|(_, report)| &report.cut_offs));
+        let interruptions = interruptions::rows(reports.iter().flat_map(|(_, report)| &report.interruptions));
         let activity: Vec<_> = reports
             .into_iter()
             .flat_map(|(node, report)| report.handlers.into_iter().map(move |it| (node, it)))
@@ -157,7 +157,7 @@ impl Overview {
         now.problems.extend(now.mailboxes.iter().map(mailbox_row));
         let failed = [failures::rates(&activity, now.at), failures::letters(letters), failures::schedules(schedules)];
         let unfinished = erasures::rows(erasures, now.at);
-        let others = [silences, changed, cut_offs, unfinished, indexes, projections];
+        let others = [silences, changed, interruptions, unfinished, indexes, projections];
         for mut rows in failed.into_iter().chain(others).chain(self.stranded(&tally).await) {
             rows.sort_by_key(|row| (row.severity, Reverse(row.count)));
             let rows = truncated(&mut now, rows, ROWS_MAX);
@@ -289,7 +289,7 @@ impl Overview {
             silent: silence::own(steps, self.inspection.deployments.silent_handlers(), clock::now()),
             busy_deployments: self.inspection.deployments.busy_deployments(),
             changed_values: changed_values::own(&self.registry),
-            cut_offs: self.router.host().containment().cut_offs().recent(clock::now()),
+            interruptions: self.router.host().containment().interruptions().recent(clock::now()),
         }
     }
 

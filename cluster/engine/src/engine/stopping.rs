@@ -90,7 +90,7 @@ impl StepWait {
     #[boxed]
     pub async fn end(self) {
         let record = async {
-            let mut phase = StopPhase::CutOff;
+            let mut phase = StopPhase::Interrupt;
             while !self.request(phase).await.unfinished.is_empty() {
                 phase = StopPhase::FinishSteps;
                 sleep(POLL_INTERVAL).await;

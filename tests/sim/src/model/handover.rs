@@ -2,7 +2,7 @@
 
 use abide_model::active_build::ActiveBuildRow;
 use abide_model::command::{Append, AttemptFailed, Body, Command, LeaderStart, Next};
-use abide_model::handover::{AttemptYield, CutReason, Handover, KeptAttempt, LeaseRow, OpenSteps, Relay};
+use abide_model::handover::{AttemptYield, Handover, InterruptReason, KeptAttempt, LeaseRow, OpenSteps, Relay};
 use abide_model::id::InvocationId;
 use abide_model::protocol::Failure;
 
@@ -32,8 +32,8 @@ impl PartitionModel {
                 continue;
             };
             lease.expires_at = expires_at;
-            if let Some(steps) = lease.cut_off.clone() {
-                self.cut_off(id, Some(&steps));
+            if let Some(steps) = lease.interrupted.clone() {
+                self.interrupt(id, Some(&steps));
             }
         }
         self.wake_first_waiters();
@@ -60,7 +60,7 @@ impl PartitionModel {
         let Relay { attempt, sequence, command } = relay;
         let expires_at = self.log_time + LEASE_MS;
         let Some(id) = self.current(&attempt) else { return Ok(()) };
-        let Some(lease) = self.lease(id).filter(|lease| lease.cut_off.is_none()) else { return Ok(()) };
+        let Some(lease) = self.lease(id).filter(|lease| lease.interrupted.is_none()) else { return Ok(()) };
         let expected = lease.relayed;
         check(sequence <= expected, Invariant::I5JournalAppendOnly, || {
             format!("{id} relayed its command {sequence} before command {expected}")
@@ -87,11 +87,11 @@ impl PartitionModel {
             return self.counts.count("fenced records");
         };
         self.counts.count("yields");
-        match command.cut_off {
+        match command.interrupted {
             None => self.replace_attempt(id),
             // The next leader reports these steps.
             Some(steps) if self.is_leaving => self.grant_lease(id, Some(steps)),
-            Some(steps) => self.cut_off(id, Some(&steps)),
+            Some(steps) => self.interrupt(id, Some(&steps)),
         }
     }
 
@@ -99,8 +99,8 @@ impl PartitionModel {
     pub(super) fn check_lease(&mut self, id: InvocationId, attempt: u32) {
         let is_current = self.invocations.get(&id).is_some_and(|inv| inv.attempt == attempt);
         let Some(lease) = self.lease(id).filter(|_| is_current).cloned() else { return };
-        if lease.cut_off.is_some() || lease.expires_at <= self.log_time {
-            self.cut_off(id, lease.cut_off.as_ref());
+        if lease.interrupted.is_some() || lease.expires_at <= self.log_time {
+            self.interrupt(id, lease.interrupted.as_ref());
         } else {
             self.timers.insert(Timer::lease(lease.expires_at, id, attempt));
         }
@@ -123,21 +123,21 @@ impl PartitionModel {
         self.invocations.get_mut(&id).filter(|inv| inv.status == ModelStatus::Running)?.lease.as_mut()
     }
 
-    fn grant_lease(&mut self, id: InvocationId, cut_off: Option<OpenSteps>) {
+    fn grant_lease(&mut self, id: InvocationId, interrupted: Option<OpenSteps>) {
         let expires_at = self.log_time + LEASE_MS;
         let Some(inv) = self.invocations.get_mut(&id) else { return };
         if inv.lease.is_none() {
             self.timers.insert(Timer::lease(expires_at, id, inv.attempt));
         }
-        let lease = inv.lease.get_or_insert(LeaseRow { expires_at, relayed: 0, cut_off: None });
-        lease.cut_off = cut_off.or(lease.cut_off.take());
+        let lease = inv.lease.get_or_insert(LeaseRow { expires_at, relayed: 0, interrupted: None });
+        lease.interrupted = interrupted.or(lease.interrupted.take());
     }
 
     /// Starts the next attempt after a stop that has named its `steps`, or else after the end of the lease.
-    fn cut_off(&mut self, id: InvocationId, steps: Option<&OpenSteps>) {
+    fn interrupt(&mut self, id: InvocationId, steps: Option<&OpenSteps>) {
         let (reason, event) = match steps {
-            Some(_) => (CutReason::Stopped, "steps cut off by stops"),
-            None => (CutReason::HandoverLost, "expired leases"),
+            Some(_) => (InterruptReason::Stopped, "steps cut off by stops"),
+            None => (InterruptReason::HandoverLost, "expired leases"),
         };
         self.counts.count(event);
         self.note_interruption(id);

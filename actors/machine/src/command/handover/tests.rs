@@ -1,6 +1,6 @@
 use abide_model::command::{Body, Command, Next, Verb};
 use abide_model::effect::{Answer, Effect};
-use abide_model::handover::{AttemptYield, CutReason, Handover, KeptAttempt, LEASE_MS, OpenSteps, Relay};
+use abide_model::handover::{AttemptYield, Handover, InterruptReason, KeptAttempt, LEASE_MS, OpenSteps, Relay};
 use abide_model::id::InvocationId;
 use abide_model::protocol::Code;
 use abide_model::table::Failures;
@@ -39,8 +39,8 @@ impl KeptFlow {
         appended(self.id, 1, 1, 1, vec![run(1), ran(1, "paid")])
     }
 
-    fn give_way(&self, cut_off: Option<OpenSteps>) -> Body {
-        Body::Yield(Box::new(AttemptYield { attempt: self.attempt.clone(), term: 1, cut_off }))
+    fn give_way(&self, interrupted: Option<OpenSteps>) -> Body {
+        Body::Yield(Box::new(AttemptYield { attempt: self.attempt.clone(), term: 1, interrupted }))
     }
 }
 
@@ -48,9 +48,9 @@ fn charge() -> Option<OpenSteps> {
     OpenSteps::of(["charge"].into_iter())
 }
 
-fn reasons(effects: &[Effect]) -> Vec<CutReason> {
+fn reasons(effects: &[Effect]) -> Vec<InterruptReason> {
     let reason = |effect: &Effect| match effect {
-        Effect::CutOff(cut_off) => Some(cut_off.reason),
+        Effect::InterruptedSteps(interrupted) => Some(interrupted.reason),
         _ => None,
     };
     effects.iter().filter_map(reason).collect()
@@ -91,7 +91,7 @@ fn lease_expires_only_without_renewals() {
     assert_eq!(reasons(&flow.world.at(2 * LEASE_MS - 1).apply(fire())), []);
 
     let effects = flow.world.at(2 * LEASE_MS).apply(fire());
-    assert_eq!(reasons(&effects), [CutReason::HandoverLost]);
+    assert_eq!(reasons(&effects), [InterruptReason::HandoverLost]);
     assert!(effects.contains(&start(flow.id)));
     assert_eq!(flow.relay(0, Some(flow.step_result())), [answered(7, Answer::NotFound)]);
 }
@@ -125,7 +125,7 @@ fn operator_ends_the_lease_with_the_attempt() {
 #[test]
 fn cut_step_enters_the_history_with_its_name() {
     let mut flow = KeptFlow::under_next_leader();
-    assert_eq!(reasons(&flow.relay(0, Some(flow.give_way(charge())))), [CutReason::Stopped]);
+    assert_eq!(reasons(&flow.relay(0, Some(flow.give_way(charge())))), [InterruptReason::Stopped]);
     let history = flow.world.rows.row::<Failures>(&flow.id).unwrap();
     let message = &history.attempts[0].failure.as_ref().unwrap().message;
     assert_eq!(message, "step `charge` was cut off, because a stopping node ended its wait");
@@ -136,18 +136,18 @@ fn step_cut_under_a_leaving_leader_is_reported_by_the_next() {
     let mut flow = KeptFlow::new();
     assert_eq!(reasons(&flow.world.apply(flow.give_way(charge()))), []);
     let effects = flow.world.apply(lead(2));
-    assert_eq!(reasons(&effects), [CutReason::Stopped]);
+    assert_eq!(reasons(&effects), [InterruptReason::Stopped]);
     assert!(effects.contains(&start(flow.id)));
 }
 
 #[test]
-fn unkept_attempt_counts_as_cut_only_after_an_unannounced_end() {
+fn attempt_without_lease_counts_as_interrupted_only_after_an_unannounced_end() {
     let announce = |is_withdrawn| Body::Handover(Handover { kept: Vec::new(), is_withdrawn });
     for (records, expected) in [
-        (vec![], vec![CutReason::LeaderLost]),
+        (vec![], vec![InterruptReason::LeaderLost]),
         (vec![announce(false)], vec![]),
         (vec![announce(false), fire()], vec![]),
-        (vec![announce(false), announce(true)], vec![CutReason::LeaderLost]),
+        (vec![announce(false), announce(true)], vec![InterruptReason::LeaderLost]),
     ] {
         let mut world = World::new();
         world.start_flow(1, flow_on("k"));

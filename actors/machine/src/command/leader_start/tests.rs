@@ -8,7 +8,7 @@ use abide_model::id::PartitionId;
 use crate::testing::*;
 
 fn without_reports(mut effects: Vec<Effect>) -> Vec<Effect> {
-    effects.retain(|effect| !matches!(effect, Effect::CutOff(_)));
+    effects.retain(|effect| !matches!(effect, Effect::InterruptedSteps(_)));
     effects
 }
 

@@ -219,7 +219,7 @@ fn new_leader_does_not_start_edits() {
     let flow = world.start_flow(1, flow_on("k"));
     world.apply(edit_of_k(2, &set_to(vec![set("a", "x")])));
     let effects = world.apply(lead(2));
-    assert!(matches!(&effects[..], [Effect::CutOff(_), only] if *only == start(flow)), "{effects:?}");
+    assert!(matches!(&effects[..], [Effect::InterruptedSteps(_), only] if *only == start(flow)), "{effects:?}");
 }
 
 #[test]

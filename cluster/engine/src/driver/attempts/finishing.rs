@@ -22,7 +22,7 @@ use crate::driver::fatal::{Fatal, check_read};
 use crate::driver::host::HostQueue;
 use crate::driver::replicas::Replicas;
 
-/// Maximum commands of one attempt that wait for their relay. Exceeding it cuts off the attempt.
+/// Maximum commands of one attempt that wait for their relay. Exceeding it interrupts the attempt.
 const QUEUED_MAX: usize = 4_096;
 
 /// The commands of a kept attempt. Dropping the receiver ends the attempt.

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use abide_model::codec;
 use abide_model::id::NodeId;
-use abide_peer::{Declined, PartStream, PeerCaller, PeerHandler as _, StreamCut};
+use abide_peer::{Declined, PartStream, PeerCaller, PeerHandler as _, StreamTruncated};
 use bytes::Bytes;
 use futures_util::stream::unfold;
 use rand_chacha::ChaCha8Rng;
@@ -411,7 +411,8 @@ impl Network {
             for piece in part.chunks(PIECE_BYTES) {
                 arrives = arrives && network.travel(from, to, network.arrival(from, to, piece.len())).await;
             }
-            let part = arrives.then_some(part).ok_or_else(|| StreamCut { reason: "the connection is gone".into() });
+            let part =
+                arrives.then_some(part).ok_or_else(|| StreamTruncated { reason: "the connection is gone".into() });
             Some((part, (network, parts)))
         });
         let taken = self.visit(from, to, header.len(), |service| async move {

@@ -1,11 +1,11 @@
-//! Counts the steps that were cut off, for the metrics and the list of problems.
+//! Counts the steps that were interrupted, for the metrics and the list of problems.
 //!
 //! During a stop, a shared flow also ends its steps at a notification if another build has changed its collections.
 //! Such steps count as `stopped`.
 
 use std::collections::BTreeMap;
 
-use abide_model::handover::{CutOff, CutReason};
+use abide_model::handover::{InterruptReason, InterruptedSteps};
 use abide_model::id::Millis;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -13,19 +13,19 @@ use prost::Message;
 
 use crate::metrics::steps_cut_off;
 
-/// Time for which a handler stays listed after its latest step was cut off, in ms.
+/// Time for which a handler stays listed after its latest step was interrupted, in ms.
 const LISTED_MS: u64 = 60 * 60 * 1_000;
 /// Maximum reports. Further ones count only in the metrics.
 const REPORTS_MAX: usize = 256;
 
-/// The recent steps of one handler that were cut off for the same reason. Nodes send it to each other.
+/// The recent steps of one handler that were interrupted for the same reason. Nodes send it to each other.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct CutOffReport {
+pub struct InterruptionReport {
     #[prost(string, tag = "1")]
     pub service: String,
     #[prost(string, tag = "2")]
     pub handler: String,
-    /// See [`CutReason::word`].
+    /// See [`InterruptReason::word`].
     #[prost(string, tag = "3")]
     pub reason: String,
     /// An attempt with an unknown number of steps counts as one.
@@ -42,12 +42,12 @@ pub struct CutOffReport {
 }
 
 #[derive(Default)]
-pub struct CutOffLog(Mutex<BTreeMap<(String, String, CutReason), CutOffReport>>);
+pub struct InterruptionLog(Mutex<BTreeMap<(String, String, InterruptReason), InterruptionReport>>);
 
-impl CutOffLog {
+impl InterruptionLog {
     /// Drops the names of the steps, because they may contain data that an erasure must remove.
-    pub fn record(&self, cut_off: CutOff, now: Millis) {
-        let CutOff { invocation, service, handler, reason, steps } = cut_off;
+    pub fn record(&self, interrupted: InterruptedSteps, now: Millis) {
+        let InterruptedSteps { invocation, service, handler, reason, steps } = interrupted;
         let steps = steps.map_or(1, |steps| u64::from(steps.count));
         steps_cut_off(reason).increment(steps);
 
@@ -58,7 +58,7 @@ impl CutOffLog {
             return;
         }
         let reason = reason.word().to_owned();
-        let first = CutOffReport { service, handler, reason, first_at: now.0, ..CutOffReport::default() };
+        let first = InterruptionReport { service, handler, reason, first_at: now.0, ..InterruptionReport::default() };
         let report = reports.entry(key).or_insert(first);
         report.steps += steps;
         report.last_at = now.0;
@@ -66,11 +66,11 @@ impl CutOffLog {
     }
 
     #[must_use]
-    pub fn recent(&self, now: Millis) -> Vec<CutOffReport> {
+    pub fn recent(&self, now: Millis) -> Vec<InterruptionReport> {
         self.0.lock().values().filter(|report| is_recent(report, now)).cloned().collect()
     }
 }
 
-fn is_recent(report: &CutOffReport, now: Millis) -> bool {
+fn is_recent(report: &InterruptionReport, now: Millis) -> bool {
     now.0.saturating_sub(report.last_at) < LISTED_MS
 }

@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 
 use abide_api::{ProblemKind, ProblemRow, Severity, Time};
-use abide_host::containment::CutOffReport;
-use abide_model::handover::CutReason;
+use abide_host::containment::InterruptionReport;
+use abide_model::handover::InterruptReason;
 use abide_model::id::{InvocationId, Millis};
 
 /// Merges the nodes' reports into one row for each handler and reason.
-pub(super) fn rows<'a>(reports: impl Iterator<Item = &'a CutOffReport>) -> Vec<ProblemRow> {
-    let mut groups = BTreeMap::<_, Vec<&CutOffReport>>::new();
+pub(super) fn rows<'a>(reports: impl Iterator<Item = &'a InterruptionReport>) -> Vec<ProblemRow> {
+    let mut groups = BTreeMap::<_, Vec<&InterruptionReport>>::new();
     for report in reports {
         groups.entry((&report.service, &report.handler, &report.reason)).or_default().push(report);
     }
     groups.values().filter_map(|reports| row(reports)).collect()
 }
 
-fn row(reports: &[&CutOffReport]) -> Option<ProblemRow> {
+fn row(reports: &[&InterruptionReport]) -> Option<ProblemRow> {
     let latest = reports.iter().max_by_key(|report| report.last_at)?;
-    let reason = CutReason::ALL.into_iter().find(|reason| reason.word() == latest.reason)?;
+    let reason = InterruptReason::ALL.into_iter().find(|reason| reason.word() == latest.reason)?;
     let invocation = InvocationId::from_bytes(&latest.invocation)?;
     let check = format!("check that the steps can run twice; the latest is in {invocation}");
     Some(ProblemRow {
@@ -29,7 +29,7 @@ fn row(reports: &[&CutOffReport]) -> Option<ProblemRow> {
         count: reports.iter().map(|report| report.steps).sum(),
         since: reports.iter().map(|report| Time(Millis(report.first_at))).min(),
         action: Some(match reason {
-            CutReason::Stopped => format!("raise `handlers.stop_wait`, or {check}"),
+            InterruptReason::Stopped => format!("raise `handlers.stop_wait`, or {check}"),
             _ => check,
         }),
         service: Some(latest.service.clone()),
