@@ -46,7 +46,7 @@ pub fn unfinished_erasures(view: &dyn RawView) -> Result<Vec<UnfinishedErasure>,
 #[cfg(test)]
 mod tests {
     use abide_model::command::Target;
-    use abide_model::erasure::{ActiveErasureRow, Erasure, HeldRow, KeySelection};
+    use abide_model::erasure::{ActiveErasureRow, AwaitingErasureRow, Erasure, KeySelection};
     use abide_model::id::{InvocationId, PartitionKey};
     use abide_model::table::{Empty, InvocationRow, Invocations, Status};
     use abide_model::testing::MemoryView;
@@ -63,7 +63,7 @@ mod tests {
             rows.put::<ActiveErasures>(&number, &ActiveErasureRow { erasure, ..ActiveErasureRow::default() });
         }
         for position in [301, 302] {
-            rows.put::<HeldInvocations>(&(300, position), &HeldRow::default());
+            rows.put::<HeldInvocations>(&(300, position), &AwaitingErasureRow::default());
         }
         let expected = [(7, 0), (300, 2)].map(|(id, held)| UnfinishedErasure {
             id: ErasureId(id),

@@ -5,7 +5,8 @@ use std::ops::ControlFlow;
 use abide_model::command::{Access, Invoke, Target};
 use abide_model::id::InvocationId;
 use abide_model::import::{
-    Absence, AwayKeyRow, HeldCall, ImportLinkRow, ImportPage, ImportedKey, LinkKind, ListedKey, ListedLink, MARK,
+    Absence, AwaitingImportCall, AwayKeyRow, ImportLinkRow, ImportPage, ImportedKey, LinkKind, ListedKey, ListedLink,
+    MARK,
 };
 use abide_model::protocol::Input;
 use abide_model::table::{AwayKeys, Completions, ImportLinks, InvocationRow, Invocations, Journals, Table};
@@ -61,7 +62,7 @@ pub fn import_page(view: &dyn RawView, last: Option<&[u8]>) -> Result<(ImportPag
             *listed += 1;
             *listed <= IMPORT_CALLS_PER_KEY_MAX
         })?;
-        let size = call.as_ref().map_or(0, HeldCall::encoded_len);
+        let size = call.as_ref().map_or(0, AwaitingImportCall::encoded_len);
         page.held_calls.extend(call);
         count(size)
     })?;
@@ -95,7 +96,7 @@ fn held_call(
     view: &dyn RawView,
     held: &AwayKeyRow,
     selects: impl FnOnce(&Target) -> bool,
-) -> Result<Option<HeldCall>, ReadError> {
+) -> Result<Option<AwaitingImportCall>, ReadError> {
     let Some(id) = InvocationId::from_bytes(&held.invocation) else { return Ok(None) };
     // A cancelled call leaves its place behind, and a later call may have its id.
     let is_held = |row: &InvocationRow| row.incarnation == held.incarnation && row.absence() == Absence::Held;
@@ -107,7 +108,7 @@ fn held_call(
     let Input { headers, value, .. } = entry.message().decode()?;
     let input = value.unwrap_or_default().content;
     let invoke = Invoke { id: held.invocation.clone(), target: Some(target), input, headers, ..Invoke::default() };
-    Ok(Some(HeldCall { invoke, incarnation: held.incarnation }))
+    Ok(Some(AwaitingImportCall { invoke, incarnation: held.incarnation }))
 }
 
 /// Counts the invocations and keys that an import has yet to move or settle, up to 2,000 of each.

@@ -383,7 +383,7 @@ pub struct ErasureRow {
 
 /// An invocation that waits for the end of an erasure.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct HeldRow {
+pub struct AwaitingErasureRow {
     /// Binary id.
     #[prost(bytes = "bytes", tag = "1")]
     pub invocation: Bytes,

@@ -307,13 +307,13 @@ pub struct ImportPage {
     pub keys: Vec<ListedKey>,
     /// The first held calls of each key, in order. A started invocation may wait for one.
     #[prost(message, repeated, tag = "3")]
-    pub held_calls: Vec<HeldCall>,
+    pub held_calls: Vec<AwaitingImportCall>,
     #[prost(string, optional, tag = "4")]
     pub next: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct HeldCall {
+pub struct AwaitingImportCall {
     #[prost(message, required, tag = "1")]
     pub invoke: Invoke,
     #[prost(uint64, tag = "2")]

@@ -94,7 +94,7 @@ use crate::codec;
 use crate::collection::{self, CollectionId, EntryRow};
 use crate::command::{OutboxMessage, Priority, Receipt};
 use crate::erasure::{
-    ActiveErasureRow, ErasedRequestRow, ErasureId, ErasureRow, ErasureSpreadRow, HeldRow, TrackedServiceRow,
+    ActiveErasureRow, AwaitingErasureRow, ErasedRequestRow, ErasureId, ErasureRow, ErasureSpreadRow, TrackedServiceRow,
     UnauditedRow,
 };
 use crate::feed::{FeedChangeRow, FeedRow, FeedSubjectRow};
@@ -611,7 +611,7 @@ table! {
 }
 table! {
     /// The invocations that became due during each active erasure, in order.
-    HeldInvocations, 0x33, "held invocations", (u64, u64) => HeldRow,
+    HeldInvocations, 0x33, "held invocations", (u64, u64) => AwaitingErasureRow,
     |key, out| { out.u64(key.0); out.u64(key.1); }, |parts| { Some((parts.u64()?, parts.u64()?)) },
     |_key, value| RowOwner::binary_id(&Self::decode_value(value)?.invocation)?
 }

@@ -17,10 +17,10 @@ use abide_model::table::{Awaiting, JournalRow};
 use abide_sdk::__private::RemoteFailure;
 use abide_sdk::attempt::{Execution, Progress};
 
+use crate::buffered::BufferedMessages;
 use crate::endpoint::LaunchedAttempt;
 use crate::frame::{self, ProtocolFrame};
 use crate::gate::{self, PermitGate};
-use crate::held::HeldMessages;
 use crate::inbox::{ExchangeEvent, InboxReceiver};
 use crate::message::{
     AWAITING_ON, Ack, AwaitingOn, COMMAND_ACK, ErrorMessage, FutureTree, RUN_ACK, SuspensionOnFuture, for_protocol,
@@ -44,7 +44,7 @@ pub(crate) struct RemoteAttempt {
     events: InboxReceiver,
     open: OpenCompletions,
     acks: PendingAcks,
-    held: HeldMessages,
+    buffered: BufferedMessages,
     /// The size of each uncommitted batch in bytes, oldest first.
     uncommitted: VecDeque<usize>,
     protocol: u32,
@@ -151,7 +151,7 @@ impl RemoteAttempt {
             events,
             open: OpenCompletions::default(),
             acks: PendingAcks::default(),
-            held: HeldMessages::new(hold_time),
+            buffered: BufferedMessages::new(hold_time),
             uncommitted: VecDeque::new(),
             protocol,
             pin: None,
@@ -251,7 +251,7 @@ impl RemoteAttempt {
                 let reported = message.decode::<AwaitingOn>().ok().filter(|it| !it.executing_side_effects);
                 self.open.reported = reported.and_then(|it| it.awaiting_on).map(FutureTree::leaves);
                 if self.steps.is_empty() {
-                    self.held.mark_awaited();
+                    self.buffered.mark_awaited();
                 }
                 return Ok(());
             }
@@ -272,9 +272,9 @@ impl RemoteAttempt {
             }
             code => return Err(violation(format!("a handler may not send {code}"))),
         };
-        self.held.push(message);
+        self.buffered.push(message);
         if wants_ack {
-            self.held.mark_awaited();
+            self.buffered.mark_awaited();
         }
         Ok(())
     }
@@ -308,7 +308,7 @@ impl Execution for RemoteAttempt {
         }
         // The host polls again after each batch and each commit, so neither limit needs a waker.
         let has_room = self.uncommitted.iter().sum::<usize>() < UNCOMMITTED_BYTES_SOFT_MAX;
-        while has_room && !self.held.is_full() {
+        while has_room && !self.buffered.is_full() {
             let received = match self.events.poll_recv(cx) {
                 Poll::Pending => break,
                 Poll::Ready(Some(ExchangeEvent::Message(frame))) => {
@@ -325,19 +325,19 @@ impl Execution for RemoteAttempt {
                 Poll::Ready(None) => Err(Failure::new(500, "the node stopped the attempt's request").into()),
             };
             match received {
-                Ok(Code::END | Code::SUSPENSION) => return Progress::Done { messages: self.held.take() },
+                Ok(Code::END | Code::SUSPENSION) => return Progress::Done { messages: self.buffered.take() },
                 Ok(_) => {}
                 Err(RemoteFailure { failure, next }) => {
-                    return Progress::Failed { messages: self.held.take(), failure, next };
+                    return Progress::Failed { messages: self.buffered.take(), failure, next };
                 }
             }
         }
-        let messages = self.held.take_if_due(cx);
+        let messages = self.buffered.take_if_due(cx);
         Progress::Pending { messages: self.batch(messages), waiting: None }
     }
 
     fn salvage(&mut self) -> Vec<RawMessage> {
-        self.held.take()
+        self.buffered.take()
     }
 
     fn notify(&mut self, index: u32, entry: JournalRow) {
@@ -446,7 +446,7 @@ mod tests {
     use prost::Message as _;
 
     use super::*;
-    use crate::held::HOLD_TIME;
+    use crate::buffered::HOLD_TIME;
     use crate::inbox::{self, InboxSender};
 
     const ALL: HandlerRights = HandlerRights { state: true, change: true, promises: true };

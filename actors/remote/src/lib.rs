@@ -17,7 +17,7 @@
 //! | `service` | its services as executables |
 //! | `attempt` | one attempt, as the host polls it |
 //! | `gate` | the permits that the rules of its scope require |
-//! | `held` | messages that wait to share the commit of a later one |
+//! | `buffered` | messages that wait to share the commit of a later one |
 //! | `turn` | the request and the response of a turn |
 //! | `exchange` | the request and the response of an attempt |
 //! | `outbox`, `inbox` | the request body; received messages that wait for the host |
@@ -29,6 +29,7 @@
 //! | `frame`, `message` | the wire format |
 
 mod attempt;
+mod buffered;
 mod connect;
 pub mod discovery;
 mod endpoint;
@@ -36,7 +37,6 @@ mod exchange;
 mod frame;
 pub mod function;
 mod gate;
-mod held;
 mod http1;
 mod http2;
 mod identity;

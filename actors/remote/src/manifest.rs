@@ -17,7 +17,7 @@ use abide_sdk::service::{
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::held::HOLD_TIME;
+use crate::buffered::HOLD_TIME;
 
 /// The oldest supported protocol version.
 pub const PROTOCOL_MIN: u32 = 5;

@@ -10,8 +10,8 @@ use abide_model::protocol::{Code, Failure, RawMessage};
 use abide_sdk::__private::RemoteFailure;
 
 use crate::attempt::error;
+use crate::buffered::is_local;
 use crate::exchange::Exchange;
-use crate::held::is_local;
 use crate::message::AWAITING_ON;
 
 /// Maximum memory of a response, in bytes. It exceeds the limit of a turn, because each read repeats its value.

@@ -1,7 +1,7 @@
 //! Frees replaced files and flushed memtables on a thread of their own.
 //!
 //! fjall drops an old version of its tree under the lock that every read and write takes. Deleting the version's files
-//! and freeing its memtable can take 100 ms. The store therefore holds each version slightly longer than fjall does.
+//! and freeing its memtable can take 100 ms. The store therefore retains each version slightly longer than fjall does.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -10,33 +10,33 @@ use std::thread::{self, JoinHandle};
 use fjall::{AbstractTree as _, Keyspace};
 
 #[derive(Default)]
-pub(crate) struct Reclaimer(Mutex<HeldVersions>);
+pub(crate) struct Reclaimer(Mutex<RetainedVersions>);
 
 #[derive(Default)]
-struct HeldVersions {
+struct RetainedVersions {
     /// Oldest first. fjall's own history bounds their number.
-    versions: VecDeque<HeldVersion>,
+    versions: VecDeque<RetainedVersion>,
     thread: Option<JoinHandle<()>>,
 }
 
-struct HeldVersion {
+struct RetainedVersion {
     id: u64,
     /// fjall does not export the type.
     _content: Box<dyn Send>,
 }
 
 impl Reclaimer {
-    /// Holds the current version, and frees those that fjall has dropped. Call it with each write.
+    /// Retains the current version, and frees those that fjall has dropped. Call it with each write.
     pub(crate) fn advance(&self, keyspace: &Keyspace) {
-        let HeldVersions { versions, thread } = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let RetainedVersions { versions, thread } = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let tree = &keyspace.tree;
         let id = tree.current_version().id();
         if versions.back().is_none_or(|newest| newest.id != id) {
             let content = Box::new(tree.get_version_history_lock().latest_version());
-            versions.push_back(HeldVersion { id, _content: content });
+            versions.push_back(RetainedVersion { id, _content: content });
         }
         let oldest_in_use = id.saturating_sub(tree.version_free_list_len() as u64);
-        // A held version also covers the ones before the next, which share its files.
+        // A retained version also covers the ones before the next, which share its files.
         let unused = versions.iter().skip(1).take_while(|next| next.id <= oldest_in_use).count();
         if unused == 0 {
             return;
@@ -50,7 +50,7 @@ impl Reclaimer {
 }
 
 /// No file may be deleted after the store has released its lock.
-impl Drop for HeldVersions {
+impl Drop for RetainedVersions {
     fn drop(&mut self) {
         join(&mut self.thread);
     }

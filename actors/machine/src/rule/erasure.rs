@@ -38,7 +38,7 @@ use std::collections::BTreeSet;
 use abide_model::command::{OutboxBody, Outcome, Target, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::erasure::{
-    ActiveErasureRow, ErasedCounts, Erasure, ErasureCommand, ErasureId, ErasureMessage, ErasureRow, HeldRow,
+    ActiveErasureRow, AwaitingErasureRow, ErasedCounts, Erasure, ErasureCommand, ErasureId, ErasureMessage, ErasureRow,
     KeySelection, RECORD_RETENTION_MS, SelectionDigest, UnauditedRow, erased,
 };
 use abide_model::error::MAILBOX_FULL;
@@ -331,7 +331,7 @@ pub(crate) fn hold_full(txn: &Txn<'_>, target: &Target) -> Result<Option<Failure
 }
 
 fn hold_at(txn: &mut Txn<'_>, fence: Fence, id: InvocationId, row: &mut InvocationRow) -> Result<(), ReadError> {
-    let held = HeldRow { invocation: Bytes::copy_from_slice(&id.to_bytes()), incarnation: row.incarnation };
+    let held = AwaitingErasureRow { invocation: Bytes::copy_from_slice(&id.to_bytes()), incarnation: row.incarnation };
     let position = txn.next_incarnation();
     txn.insert::<HeldInvocations>(&(fence.number, position), &held);
     row.status = Some(Status::Queued(Empty {}));

@@ -1,8 +1,8 @@
 //! Serves queries and the requests of handler threads, and answers callers once their results are committed.
 
 mod copies;
+mod deferred;
 mod erasing;
-mod held;
 mod in_flight;
 mod query;
 mod waiters;
@@ -27,8 +27,8 @@ use crate::clock;
 use crate::metrics::{self, FlowTimes};
 use crate::request::Freshness;
 use copies::CallCopy;
+use deferred::{DeferredQueues, DeferredRequest, DeferredWork, QUERIES_PER_PASS_MAX};
 use erasing::{ErasureQueues, ErasureWaiter};
-use held::{HeldQueues, HeldRequest, HeldWork, QUERIES_PER_PASS_MAX};
 use in_flight::KeyTickets;
 pub(super) use in_flight::key_of;
 pub(crate) use query::{IndexView, Query, SendCopy};
@@ -39,7 +39,7 @@ const ACTIVATION_COUNTER_BITS: u32 = 40;
 
 pub(super) struct Requests {
     waiters: Waiters,
-    held: HeldQueues,
+    deferred: DeferredQueues,
     erasing: ErasureQueues,
     in_flight: KeyTickets,
     /// The number of activations so far.
@@ -54,7 +54,7 @@ impl Requests {
     pub(super) fn new(completions: metrics::Completions) -> Self {
         Self {
             waiters: Waiters::default(),
-            held: HeldQueues::default(),
+            deferred: DeferredQueues::default(),
             erasing: ErasureQueues::default(),
             in_flight: KeyTickets::default(),
             activations: 0,
@@ -106,8 +106,8 @@ impl Requests {
                 }
                 let ticket = replica.ticket();
                 let round = replicas.next_round(partition);
-                let work = HeldWork::Answer { activation, is_speculative, outcome, call };
-                self.held.hold(partition, HeldRequest { ticket, round, work });
+                let work = DeferredWork::Answer { activation, is_speculative, outcome, call };
+                self.deferred.defer(partition, DeferredRequest { ticket, round, work });
             }
             // No read round is needed: each use of the state goes through the log or waits for its own round.
             Job::Activate { object, loader } => {
@@ -115,8 +115,10 @@ impl Requests {
                 if ticket <= replicas.partition(partition).applied_ticket() {
                     return self.activate(partition, object, loader, replicas, host);
                 }
-                self.held
-                    .hold(partition, HeldRequest { ticket, round: 0, work: HeldWork::Activate { object, loader } });
+                self.deferred.defer(
+                    partition,
+                    DeferredRequest { ticket, round: 0, work: DeferredWork::Activate { object, loader } },
+                );
             }
         }
         Ok(())
@@ -187,27 +189,30 @@ impl Requests {
                 if needs_no_quorum {
                     return self.run_read(query, replicas, host);
                 }
-                self.held.hold(partition, HeldRequest { ticket: 0, round, work: HeldWork::Query(Box::new(query)) });
+                self.deferred
+                    .defer(partition, DeferredRequest { ticket: 0, round, work: DeferredWork::Query(Box::new(query)) });
                 Ok(())
             }
         }
     }
 
-    /// Runs the held work whose earlier records are applied and whose round is confirmed.
+    /// Runs the deferred work whose earlier records are applied and whose round is confirmed.
     pub(super) fn release_held(&mut self, replicas: &mut Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         if !self.erasing.is_empty() {
             self.release_erasure_waiters(replicas, host)?;
         }
-        for id in self.held.partitions() {
+        for id in self.deferred.partitions() {
             let mut cost = 0;
-            while let Some(held) = self.held.take_if(id, |held| replicas.has_reached(id, held.ticket, held.round)) {
-                cost += held.work.cost();
-                match held.work {
-                    HeldWork::Answer { activation, is_speculative, outcome, call } => {
+            while let Some(deferred) =
+                self.deferred.take_if(id, |deferred| replicas.has_reached(id, deferred.ticket, deferred.round))
+            {
+                cost += deferred.work.cost();
+                match deferred.work {
+                    DeferredWork::Answer { activation, is_speculative, outcome, call } => {
                         self.answer(activation, is_speculative, outcome, call, host)
                     }
-                    HeldWork::Activate { object, loader } => self.activate(id, object, loader, replicas, host)?,
-                    HeldWork::Query(query) => self.run_read(*query, replicas, host)?,
+                    DeferredWork::Activate { object, loader } => self.activate(id, object, loader, replicas, host)?,
+                    DeferredWork::Query(query) => self.run_read(*query, replicas, host)?,
                 }
                 if cost >= QUERIES_PER_PASS_MAX {
                     // The next pass starts at once and runs the rest.
@@ -313,7 +318,9 @@ impl Requests {
     ) {
         let Some(invocation) = call.invoke.id() else { return };
         let object = call.invoke.target.as_ref().and_then(Target::object);
-        if (is_speculative && self.held.is_void(activation)) || self.held.is_disturbed(activation, object.as_ref()) {
+        if (is_speculative && self.deferred.is_void(activation))
+            || self.deferred.is_disturbed(activation, object.as_ref())
+        {
             host.push(invocation.partition_key, HostEvent::Call(call));
             return;
         }
@@ -357,13 +364,13 @@ impl Requests {
     }
 
     pub(super) fn void_activation(&mut self, activation: ActivationId) {
-        self.held.void(activation);
+        self.deferred.void(activation);
     }
 
     /// Voids the pending results of all activations of `object` so far.
     pub(super) fn void_object(&mut self, id: PartitionId, object: ObjectId, replicas: &Replicas) {
         let term = replicas.get(id).and_then(|partition| partition.leading());
-        self.held.disturb(object, activation_id(term, self.activations));
+        self.deferred.disturb(object, activation_id(term, self.activations));
     }
 
     pub(super) fn on_accepted(
@@ -449,9 +456,9 @@ impl Requests {
         self.flow_times.next_second();
     }
 
-    /// Drops the held queries whose callers have gone.
+    /// Drops the deferred queries whose callers have gone.
     pub(super) fn drop_abandoned(&mut self) {
-        self.held.drop_abandoned();
+        self.deferred.drop_abandoned();
         self.erasing.tick();
     }
 
@@ -460,18 +467,20 @@ impl Requests {
         self.waiters.abandon(id, replicas.partition_count(), &Refusal::Interrupted);
         self.in_flight.abandon(id);
         self.erasing.abandon(id);
-        for held in self.held.abandon(id) {
-            match held.work {
-                HeldWork::Answer { call, .. } => call.refuse(Refusal::NotLeader),
-                HeldWork::Query(query) => query.refuse(Refusal::NotLeader),
-                HeldWork::Activate { object, .. } => host.push_for(object, |object| HostEvent::NotLeading { object }),
+        for deferred in self.deferred.abandon(id) {
+            match deferred.work {
+                DeferredWork::Answer { call, .. } => call.refuse(Refusal::NotLeader),
+                DeferredWork::Query(query) => query.refuse(Refusal::NotLeader),
+                DeferredWork::Activate { object, .. } => {
+                    host.push_for(object, |object| HostEvent::NotLeading { object })
+                }
             }
         }
     }
 
     #[cfg(test)]
     pub(super) fn drain_held(&mut self, id: PartitionId) -> usize {
-        self.held.abandon(id).len()
+        self.deferred.abandon(id).len()
     }
 }
 

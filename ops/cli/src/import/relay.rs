@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet};
 use abide_inspect::IMPORT_CALLS_PER_KEY_MAX;
 use abide_model::command::{Access, Invoke, Target};
 use abide_model::id::InvocationId;
-use abide_model::import::{HeldCall, ImportPage, ImportedKey};
+use abide_model::import::{AwaitingImportCall, ImportPage, ImportedKey};
 use abide_model::protocol::scope::Scope;
 use abide_model::protocol::{Code, Notification, OneWayCall, RawMessage, SendSignal};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -188,7 +188,7 @@ fn object_of(target: &Target) -> ImportedKey {
 
 /// Leaves out the calls that only a page's end has brought into the list. An exclusive one could overtake others, and
 /// any one would count as cancelled once that end moves.
-fn without_gaps(calls: &[HeldCall]) -> impl Iterator<Item = &HeldCall> {
+fn without_gaps(calls: &[AwaitingImportCall]) -> impl Iterator<Item = &AwaitingImportCall> {
     let mut shared_counts = HashMap::<ImportedKey, usize>::new();
     let mut exclusive_counts = shared_counts.clone();
     calls.iter().filter(move |call| {
@@ -209,7 +209,7 @@ mod tests {
         let call = |key: &str, access: Access| {
             let mut target = Target { service: "Book".into(), key: Some(key.into()), ..Target::default() };
             target.set_access(access);
-            HeldCall { invoke: Invoke { target: Some(target), ..Invoke::default() }, incarnation: 1 }
+            AwaitingImportCall { invoke: Invoke { target: Some(target), ..Invoke::default() }, incarnation: 1 }
         };
         let mut calls = vec![call("a", Access::Exclusive); IMPORT_CALLS_PER_KEY_MAX + 3];
         calls.push(call("b", Access::Exclusive));

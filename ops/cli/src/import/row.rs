@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use abide_model::command::{Access, Form, Invoke, Target};
 use abide_model::id::{InvocationId, Millis, PartitionKey};
-use abide_model::import::{self, HeldCall, ImportAliasRow, ImportedAlias, ImportedCall, ImportedKey};
+use abide_model::import::{self, AwaitingImportCall, ImportAliasRow, ImportedAlias, ImportedCall, ImportedKey};
 use abide_model::protocol::scope::Scope;
 use abide_model::protocol::{Input, caller};
 use abide_model::scope_rule;
@@ -51,7 +51,7 @@ fn qualified(scope: Option<&str>, text: &str) -> String {
 }
 
 /// Returns the idempotency key with which the import passes a held call to Restate.
-pub(super) fn relay_key(call: &HeldCall) -> Option<String> {
+pub(super) fn relay_key(call: &AwaitingImportCall) -> Option<String> {
     Some(format!("{RELAYED_PREFIX}{}:{}", call.invoke.id()?, call.incarnation))
 }
 

@@ -85,7 +85,7 @@ pub(crate) struct RepairPlan {
     /// The objects of `skipped` whose other changes all precede the selected ones.
     pub(crate) later_times: CountedList<LaterTime>,
     /// The objects whose key is held by an invocation that has begun.
-    pub(crate) held: CountedList<HeldObject>,
+    pub(crate) held: CountedList<BusyObject>,
     /// The objects whose fields exceed one request.
     pub(crate) too_large: CountedList<String>,
     /// The objects with changes that the backup lacked.
@@ -145,7 +145,7 @@ pub(crate) struct LaterTime {
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct HeldObject {
+pub(crate) struct BusyObject {
     pub(crate) key: String,
     pub(crate) invocation_id: String,
 }
@@ -428,7 +428,7 @@ impl<'a> RepairPlanner<'a> {
         } else if candidate.version.is_none() {
             self.plan.changing.push(key);
         } else if let Some(id) = begun_holder(self.latest.of(&key), &object)? {
-            self.plan.held.push(HeldObject { key, invocation_id: id.to_string() });
+            self.plan.held.push(BusyObject { key, invocation_id: id.to_string() });
         } else if request_bytes(&StateImage::read(earlier, &object)?) > BODY_BYTES_MAX {
             self.plan.too_large.push(key);
         } else {

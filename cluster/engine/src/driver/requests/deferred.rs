@@ -1,4 +1,4 @@
-//! Holds read results and object activations until earlier records are applied. They need no record of their own.
+//! Defers read results and object activations until earlier records are applied. They need no record of their own.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -11,15 +11,15 @@ use super::query::Query;
 /// Maximum number of void activations and disturbed objects to remember. Older ones have no results in flight.
 const VOID_MAX: usize = 65_536;
 /// Reads that may wait in one partition. Further ones are refused as overloaded.
-const HELD_MAX: usize = 16_384;
+const DEFERRED_MAX: usize = 16_384;
 /// Queries per partition that a pass runs before its write and again after it, so that a backlog does not delay ticks.
 pub(super) const QUERIES_PER_PASS_MAX: usize = 256;
 /// An inspection scans many rows, so it counts as this many queries.
 const INSPECTION_COST: usize = 32;
 
 #[derive(Default)]
-pub(super) struct HeldQueues {
-    held: BTreeMap<PartitionId, VecDeque<HeldRequest>>,
+pub(super) struct DeferredQueues {
+    deferred: BTreeMap<PartitionId, VecDeque<DeferredRequest>>,
     void: BTreeSet<ActivationId>,
     /// The last void activation of each object whose invocation was aborted. Activations up to it may have run that
     /// invocation and built on its result.
@@ -28,15 +28,15 @@ pub(super) struct HeldQueues {
 }
 
 /// Work that waits for earlier records.
-pub(super) struct HeldRequest {
+pub(super) struct DeferredRequest {
     /// Identifies the records that must be applied first.
     pub(super) ticket: u64,
     /// The read round that must be confirmed first, or 0.
     pub(super) round: u64,
-    pub(super) work: HeldWork,
+    pub(super) work: DeferredWork,
 }
 
-pub(super) enum HeldWork {
+pub(super) enum DeferredWork {
     Answer {
         activation: ActivationId,
         is_speculative: bool,
@@ -51,7 +51,7 @@ pub(super) enum HeldWork {
     Query(Box<Query>),
 }
 
-impl HeldWork {
+impl DeferredWork {
     /// Returns its share of [`QUERIES_PER_PASS_MAX`].
     pub(super) fn cost(&self) -> usize {
         match self {
@@ -62,24 +62,24 @@ impl HeldWork {
     }
 }
 
-impl HeldQueues {
-    /// Queues `held`, or refuses it if the queue is full. Activations always fit, because an object requests one at a
+impl DeferredQueues {
+    /// Queues `deferred`, or refuses it if the queue is full. Activations always fit, because an object requests one at a
     /// time.
-    pub(super) fn hold(&mut self, partition: PartitionId, held: HeldRequest) {
-        let queue = self.held.entry(partition).or_default();
-        let is_full = queue.len() >= HELD_MAX;
-        match held.work {
-            HeldWork::Query(query) if is_full => query.refuse(Refusal::Overloaded),
-            HeldWork::Answer { call, .. } if is_full => call.refuse(Refusal::Overloaded),
-            _ => queue.push_back(held),
+    pub(super) fn defer(&mut self, partition: PartitionId, deferred: DeferredRequest) {
+        let queue = self.deferred.entry(partition).or_default();
+        let is_full = queue.len() >= DEFERRED_MAX;
+        match deferred.work {
+            DeferredWork::Query(query) if is_full => query.refuse(Refusal::Overloaded),
+            DeferredWork::Answer { call, .. } if is_full => call.refuse(Refusal::Overloaded),
+            _ => queue.push_back(deferred),
         }
     }
 
     /// Drops the queries whose callers have gone. Results need no such care: only a leader holds them, and a leader
     /// without a quorum steps down.
     pub(super) fn drop_abandoned(&mut self) {
-        for queue in self.held.values_mut() {
-            queue.retain(|held| !matches!(&held.work, HeldWork::Query(query) if query.is_abandoned_read()));
+        for queue in self.deferred.values_mut() {
+            queue.retain(|deferred| !matches!(&deferred.work, DeferredWork::Query(query) if query.is_abandoned_read()));
         }
     }
 
@@ -113,20 +113,20 @@ impl HeldQueues {
 
     /// Returns the partitions in which work waits.
     pub(super) fn partitions(&self) -> Vec<PartitionId> {
-        self.held.iter().filter(|(_, queue)| !queue.is_empty()).map(|(id, _)| *id).collect()
+        self.deferred.iter().filter(|(_, queue)| !queue.is_empty()).map(|(id, _)| *id).collect()
     }
 
     /// Removes the oldest element of a partition if it is ready.
     pub(super) fn take_if(
         &mut self,
         partition: PartitionId,
-        is_ready: impl FnOnce(&HeldRequest) -> bool,
-    ) -> Option<HeldRequest> {
-        self.held.get_mut(&partition)?.pop_front_if(|held| is_ready(held))
+        is_ready: impl FnOnce(&DeferredRequest) -> bool,
+    ) -> Option<DeferredRequest> {
+        self.deferred.get_mut(&partition)?.pop_front_if(|deferred| is_ready(deferred))
     }
 
-    pub(super) fn abandon(&mut self, partition: PartitionId) -> VecDeque<HeldRequest> {
-        self.held.remove(&partition).unwrap_or_default()
+    pub(super) fn abandon(&mut self, partition: PartitionId) -> VecDeque<DeferredRequest> {
+        self.deferred.remove(&partition).unwrap_or_default()
     }
 }
 
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn disturbed_object_voids_only_its_earlier_activations() {
         let object = |key: &str| ObjectId { service: "Account".into(), key: key.into() };
-        let mut queues = HeldQueues::default();
+        let mut queues = DeferredQueues::default();
         queues.disturb(object("a"), ActivationId(5));
         assert!(queues.is_disturbed(ActivationId(5), Some(&object("a"))));
         assert!(!queues.is_disturbed(ActivationId(6), Some(&object("a"))));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use abide_model::protocol::{Code, RawMessage};
 use tokio::time::{Sleep, sleep};
 
-/// Default of the maximum time for which a message is held, so that a long step shows in the journal.
+/// Default of the maximum time for which a message is buffered, so that a long step shows in the journal.
 pub(crate) const HOLD_TIME: Duration = Duration::from_millis(5);
 /// A batch ends once its messages have this many bytes.
 const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
@@ -29,7 +29,7 @@ pub(crate) fn is_local(code: Code) -> bool {
 }
 
 /// The next batch of an attempt.
-pub(crate) struct HeldMessages {
+pub(crate) struct BufferedMessages {
     hold_time: Duration,
     messages: Vec<RawMessage>,
     bytes: usize,
@@ -38,7 +38,7 @@ pub(crate) struct HeldMessages {
     deadline: Option<Pin<Box<Sleep>>>,
 }
 
-impl HeldMessages {
+impl BufferedMessages {
     pub(crate) fn new(hold_time: Duration) -> Self {
         Self { hold_time, messages: Vec::new(), bytes: 0, is_awaited: false, deadline: None }
     }
