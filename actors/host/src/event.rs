@@ -74,7 +74,7 @@ pub enum HostEvent {
     Lost {
         partition: PartitionId,
         /// The invocations whose attempts go on, in ascending order.
-        kept: Vec<InvocationId>,
+        draining: Vec<InvocationId>,
     },
     /// A flow's attempt must end soon. The thread answers with a command that ends it, also if it has no such attempt.
     Finish { attempt: Box<AttemptRef>, urgency: Urgency },

@@ -295,7 +295,7 @@ impl<P: Port> Shard<P> {
                 self.leaderships.insert(partition, leadership);
                 self.send_all(partition, || ActivationInput::Leading(leadership));
             }
-            HostEvent::Lost { partition, kept } => self.lost(partition, &kept),
+            HostEvent::Lost { partition, draining } => self.lost(partition, &draining),
             HostEvent::Finish { attempt, urgency } => self.flows.finish(attempt, urgency),
             HostEvent::NotLeading { object } => self.send_active(&object, ActivationInput::Lost),
             HostEvent::Drain => {
@@ -319,9 +319,9 @@ impl<P: Port> Shard<P> {
     }
 
     /// Drops the attempts and state of a partition that this node no longer leads.
-    fn lost(&mut self, partition: PartitionId, kept: &[InvocationId]) {
+    fn lost(&mut self, partition: PartitionId, draining: &[InvocationId]) {
         let is_lost = |id: InvocationId| PartitionId::of(id.partition_key, self.env.settings.partitions) == partition;
-        self.flows.abort_where(|id| is_lost(id) && kept.binary_search(&id).is_err());
+        self.flows.abort_where(|id| is_lost(id) && draining.binary_search(&id).is_err());
         self.deployed.abort_where(is_lost);
         self.estate.tickets.abort_where(is_lost);
         self.late.iter().filter(|turn| is_lost(turn.id)).for_each(|turn| turn.abandon(&Refusal::NotLeader));

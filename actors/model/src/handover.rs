@@ -6,7 +6,7 @@ use prost::Message;
 use crate::command::Command;
 use crate::id::InvocationId;
 
-/// Time without a [`Relay`] after which a kept attempt counts as lost, in ms.
+/// Time without a [`Relay`] after which a draining attempt counts as lost, in ms.
 pub const LEASE_MS: u64 = 5_000;
 /// Maximum steps that [`OpenSteps`] names.
 const NAMED_STEPS_MAX: usize = 8;
@@ -18,7 +18,7 @@ const NAME_BYTES_MAX: usize = 100;
 pub struct Handover {
     /// The running attempts. They stay on this node, and later leaders do not start them again.
     #[prost(message, repeated, tag = "1")]
-    pub kept: Vec<KeptAttempt>,
+    pub draining: Vec<DrainingAttempt>,
     /// Whether the leader stays after all, because its successor has not taken over.
     #[prost(bool, tag = "2")]
     pub is_withdrawn: bool,
@@ -26,7 +26,7 @@ pub struct Handover {
 
 /// An attempt that outlasts the leadership in which it began.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct KeptAttempt {
+pub struct DrainingAttempt {
     /// Binary id.
     #[prost(bytes = "bytes", tag = "1")]
     pub id: Bytes,
@@ -37,13 +37,13 @@ pub struct KeptAttempt {
     pub incarnation: u64,
 }
 
-/// Renews the lease of a kept attempt, and carries its next command to the current leader. It may be repeated.
+/// Renews the lease of a draining attempt, and carries its next command to the current leader. It may be repeated.
 ///
-/// The answer is `Appended` while the attempt is kept, and `NotFound` once it has ended.
+/// The answer is `Appended` while the attempt is draining, and `NotFound` once it has ended.
 #[derive(Clone, PartialEq, Message)]
 pub struct Relay {
     #[prost(message, required, tag = "1")]
-    pub attempt: KeptAttempt,
+    pub attempt: DrainingAttempt,
     /// The number of the attempt's earlier relayed commands.
     #[prost(uint32, tag = "2")]
     pub sequence: u32,
@@ -56,7 +56,7 @@ pub struct Relay {
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AttemptYield {
     #[prost(message, required, tag = "1")]
-    pub attempt: KeptAttempt,
+    pub attempt: DrainingAttempt,
     /// Term of the leader that started the attempt.
     #[prost(uint64, tag = "2")]
     pub term: u64,
@@ -97,7 +97,7 @@ impl OpenSteps {
     }
 }
 
-/// The part of a ready row that marks a kept attempt.
+/// The part of a ready row that marks a draining attempt.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LeaseRow {
     /// In ms since the Unix epoch.

@@ -860,7 +860,7 @@ pub enum TimerKind {
     Schedule = 5,
     /// Fails a part of a transaction that still waits for its key.
     KeyWait = 6,
-    /// Checks the lease of a kept attempt. The timer's completion is the number of the attempt.
+    /// Checks the lease of a draining attempt. The timer's completion is the number of the attempt.
     Lease = 7,
 }
 

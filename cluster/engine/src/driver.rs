@@ -73,7 +73,7 @@ use crate::metrics::{Completions, DriverMetrics};
 use crate::schedule::Runner;
 use attempts::{AttemptBudgets, Attempts};
 pub(crate) use attempts::{
-    AttemptEvent, KeptCommands, Lender, LentCollections, Loan, LoanEvent, SlotLimit, attempt_of,
+    AttemptEvent, DrainingCommands, Lender, LentCollections, Loan, LoanEvent, SlotLimit, attempt_of,
 };
 use disk::{Disk, LogFetch, LogWriter};
 use due::Due;
@@ -607,7 +607,7 @@ impl Driver {
             Output::SendSnapshot(message) => replicas.send_snapshot(id, *message)?,
             Output::Restored { index, discard } => {
                 replicas.on_restored(id, index, discard);
-                self.attempts.break_kept(id);
+                self.attempts.break_draining(id);
                 self.forget_calls(id);
             }
             Output::Discard { generation } => replicas.on_snapshot_refused(id, generation),
@@ -707,7 +707,7 @@ impl Driver {
             match self.replicas.review(id, &reports, &mut self.disk)? {
                 Review::Keep => {}
                 Review::Suspend => {
-                    self.attempts.break_kept(id);
+                    self.attempts.break_draining(id);
                     self.abandon(id);
                 }
                 Review::Remove => self.remove_replica(id)?,
@@ -718,7 +718,7 @@ impl Driver {
 
     fn remove_replica(&mut self, id: PartitionId) -> Result<(), Fatal> {
         if let Some(generation) = self.replicas.remove(id, &mut self.disk)? {
-            self.attempts.break_kept(id);
+            self.attempts.break_draining(id);
             self.abandon(id);
             self.replicas.sweep_removed(id, generation);
             self.forget_calls(id);
@@ -736,8 +736,8 @@ impl Driver {
     /// Drops all state that depends on leading the partition, and fails its waiting requests.
     fn abandon(&mut self, id: PartitionId) {
         self.requests.abandon(id, &self.replicas, &mut self.host);
-        let kept = self.attempts.abandon(id, &self.replicas);
-        self.host.broadcast(|| HostEvent::Lost { partition: id, kept: kept.clone() });
+        let draining = self.attempts.abandon(id, &self.replicas);
+        self.host.broadcast(|| HostEvent::Lost { partition: id, draining: draining.clone() });
     }
 }
 

@@ -32,7 +32,7 @@ pub struct PlanLimits {
     /// Minimum age of a leadership before a non-urgent transfer.
     pub settle_ms: u64,
     /// Maximum age of a leadership at which a replica still stays for the running steps of its node.
-    pub keep_ms: u64,
+    pub draining_attempts_ms: u64,
     /// Maximum placement changes per plan.
     pub places_max: usize,
 }
@@ -44,7 +44,7 @@ impl Default for PlanLimits {
             caught_up_entries: 1_000,
             transfers_max: 2,
             settle_ms: 10_000,
-            keep_ms: 600_000,
+            draining_attempts_ms: 600_000,
             places_max: 64,
         }
     }

@@ -82,8 +82,9 @@ fn drops_running_steps(
     group: &GroupSeen,
     stays: impl Fn(&ReplicaId) -> bool,
 ) -> bool {
-    let is_keeping = |replica: &ReplicaId| cx.seen.keeping.contains(&(partition, *replica));
-    group.leader_since_ms < cx.limits.keep_ms && group.members().any(|replica| is_keeping(&replica) && !stays(&replica))
+    let has_draining_attempts = |replica: &ReplicaId| cx.seen.with_draining_attempts.contains(&(partition, *replica));
+    group.leader_since_ms < cx.limits.draining_attempts_ms
+        && group.members().any(|replica| has_draining_attempts(&replica) && !stays(&replica))
 }
 
 /// Plans membership steps and marks their groups busy. Returns whether all groups are settled.

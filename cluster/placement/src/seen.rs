@@ -12,7 +12,7 @@ pub struct Seen {
     /// The reported groups, including meta.
     pub groups: BTreeMap<PartitionId, GroupSeen>,
     /// The replicas whose nodes still finish steps that they began as leaders.
-    pub keeping: BTreeSet<(PartitionId, ReplicaId)>,
+    pub with_draining_attempts: BTreeSet<(PartitionId, ReplicaId)>,
     /// The nodes that flap or are distant.
     pub poorly_linked: BTreeSet<NodeId>,
 }

@@ -1,7 +1,7 @@
 //! Ends an attempt that has done nothing wrong, so that the next one can start elsewhere or later.
 
 use abide_model::command::{AttemptFailed, Body, Next};
-use abide_model::handover::{AttemptYield, InterruptReason, KeptAttempt, OpenSteps};
+use abide_model::handover::{AttemptYield, DrainingAttempt, InterruptReason, OpenSteps};
 use abide_model::hold::{Hold, HoldCause};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::level::{self, FeatureLevel};
@@ -53,16 +53,16 @@ impl AttemptRef {
     }
 
     #[must_use]
-    pub fn as_kept(&self) -> KeptAttempt {
+    pub fn as_draining(&self) -> DrainingAttempt {
         let id = Bytes::copy_from_slice(&self.id.to_bytes());
-        KeptAttempt { id, attempt: self.attempt, incarnation: self.incarnation }
+        DrainingAttempt { id, attempt: self.attempt, incarnation: self.incarnation }
     }
 
     /// Returns the request that ends the attempt after [`super::HostEvent::Finish`].
     pub(crate) fn give_way(&self, level: FeatureLevel, interrupted: Option<OpenSteps>) -> HostRequest {
         if level.has(level::HANDOVERS) {
             return self.request(Body::Yield(Box::new(AttemptYield {
-                attempt: self.as_kept(),
+                attempt: self.as_draining(),
                 term: self.term,
                 interrupted,
             })));

@@ -411,7 +411,7 @@ fn requests_carry_their_original_leadership() {
     let blocked = bench.call(blocking, GREETER, None, "block", "late");
     eventually("it blocks", || runs(blocking, "blocked") == 1);
     let behind = bench.call(id("led", 3), COUNTER, Some("led"), "add", "1");
-    send(|partition| HostEvent::Lost { partition, kept: Vec::new() });
+    send(|partition| HostEvent::Lost { partition, draining: Vec::new() });
     send(|partition| HostEvent::Leading { partition, leadership: 9 });
     unblock(blocking);
     assert_eq!((blocked.wait(), behind.wait()), (value("hello late"), value("2")));

@@ -2,7 +2,7 @@
 
 use abide_model::command::{Append, AttemptFailed, Body};
 use abide_model::effect::{Answer, Effect};
-use abide_model::handover::{AttemptYield, Handover, InterruptReason, KeptAttempt, Relay};
+use abide_model::handover::{AttemptYield, DrainingAttempt, Handover, InterruptReason, Relay};
 use abide_model::id::InvocationId;
 use abide_model::table::{InvocationRow, Invocations, Ready, Status};
 use abide_model::trace::SpanOutcome;
@@ -14,7 +14,7 @@ use crate::txn::Txn;
 
 pub(super) fn announce(txn: &mut Txn<'_>, handover: &Handover) -> Result<(), ReadError> {
     takeover::set_leaving(txn, !handover.is_withdrawn)?;
-    for attempt in &handover.kept {
+    for attempt in &handover.draining {
         if let Some((id, row)) = running(txn, attempt)? {
             lease::grant(txn, id, row.attempt, None)?;
         }
@@ -28,7 +28,7 @@ pub(super) fn relay(txn: &mut Txn<'_>, request: u64, relay: Relay) -> Result<(),
     Ok(())
 }
 
-/// Returns whether the attempt is still kept.
+/// Returns whether the attempt is still draining.
 fn apply_relayed(txn: &mut Txn<'_>, relay: Relay) -> Result<bool, ReadError> {
     let Some((id, _)) = running(txn, &relay.attempt)? else { return Ok(false) };
     let Some(mut ready) = txn.get::<Ready>(&id)? else { return Ok(false) };
@@ -69,7 +69,7 @@ pub(super) fn end(txn: &mut Txn<'_>, command: AttemptYield) -> Result<(), ReadEr
 }
 
 /// Returns the invocation if `attempt` is its current one.
-fn running(txn: &Txn<'_>, attempt: &KeptAttempt) -> Result<Option<(InvocationId, InvocationRow)>, ReadError> {
+fn running(txn: &Txn<'_>, attempt: &DrainingAttempt) -> Result<Option<(InvocationId, InvocationRow)>, ReadError> {
     let Some(id) = InvocationId::from_bytes(&attempt.id) else { return Ok(None) };
     let is_current = |row: &InvocationRow| {
         matches!(row.status, Some(Status::Running(_)))

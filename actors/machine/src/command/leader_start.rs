@@ -1,5 +1,5 @@
 //! Starts a leadership. All due and running work starts again, because the previous host is gone or its results are now
-//! ignored. Kept attempts are the exception.
+//! ignored. Draining attempts are the exception.
 
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;

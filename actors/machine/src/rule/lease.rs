@@ -1,4 +1,4 @@
-//! The leases of kept attempts, and the restart of attempts whose node is gone.
+//! The leases of draining attempts, and the restart of attempts whose node is gone.
 //!
 //! A lease is part of the ready row, so it ends with its attempt. Its timer stays, and has no effect then.
 

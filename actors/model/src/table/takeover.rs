@@ -27,7 +27,7 @@ pub struct TakeoverRow {
     pub ready: Option<Bytes>,
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub schedules: Option<Bytes>,
-    /// Whether the previous leader has announced its end, so only its kept attempts were running.
+    /// Whether the previous leader has announced its end, so only its draining attempts were running.
     #[prost(bool, tag = "5")]
     pub is_planned: bool,
     /// Whether the current leader has announced its end. Since [`crate::level::HANDOVERS`].

@@ -230,9 +230,9 @@ pub struct ReplicaStatus {
     /// The [`abide_model::active_build::ActiveBuildRow::build`] as of `applied`.
     #[prost(fixed64, tag = "21")]
     pub active_build: u64,
-    /// Whether its node has kept attempts, which need the replica for their events.
+    /// Whether its node has draining attempts, which need the replica for their events.
     #[prost(bool, tag = "22")]
-    pub has_kept_attempts: bool,
+    pub has_draining_attempts: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

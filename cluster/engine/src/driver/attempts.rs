@@ -39,7 +39,7 @@ use crate::cluster::wire::CodeStatus;
 use crate::metrics::DriverMetrics;
 pub(super) use budgets::{AttemptBudgets, SharedBudgets};
 use finishing::Finishing;
-pub(crate) use finishing::{KeptCommands, Relayer};
+pub(crate) use finishing::{DrainingCommands, Relayer};
 use held::HeldAttempts;
 pub(crate) use limits::SlotLimit;
 use loans::Loans;
@@ -251,10 +251,10 @@ impl Attempts {
         if std::mem::replace(&mut self.recovered, abandoned) == abandoned {
             return Ok(());
         }
-        for attempt in self.kept().filter(|attempt| !self.loans.is_lent(attempt.id)) {
+        for attempt in self.draining().filter(|attempt| !self.loans.is_lent(attempt.id)) {
             host.push(attempt.id.partition_key, HostEvent::Recover(attempt.clone().into()));
         }
-        for id in self.started(|id| !self.loans.is_lent(id) && !self.is_kept(id)) {
+        for id in self.started(|id| !self.loans.is_lent(id) && !self.is_draining(id)) {
             let partition = replicas.partition_of(id.partition_key);
             if let Some(term) = replicas.leadership(partition)
                 && let Some(row) = check_read(partition, replicas.view(partition).get::<Invocations>(&id))?
@@ -344,15 +344,15 @@ impl Attempts {
         self.due.extend(budgets.distribute(started, self.driver));
     }
 
-    /// Drops the attempts of a partition that this node no longer leads. Returns the kept ones in ascending order.
+    /// Drops the attempts of a partition that this node no longer leads. Returns the draining ones in ascending order.
     pub(super) fn abandon(&mut self, id: PartitionId, replicas: &Replicas) -> Vec<InvocationId> {
-        let kept = self.finishing.abandon(id);
+        let draining = self.finishing.abandon(id);
         let is_lost = |invocation: InvocationId| replicas.partition_of(invocation.partition_key) == id;
         self.due.retain(|invocation| !is_lost(*invocation));
         self.held_reads.retain(|_, held| !held.first().copied().is_some_and(is_lost));
         self.held.abandon(is_lost);
         self.parts.abandon(is_lost);
-        let is_dropped = |invocation| is_lost(invocation) && kept.binary_search(&invocation).is_err();
+        let is_dropped = |invocation| is_lost(invocation) && draining.binary_search(&invocation).is_err();
         self.loans.abandon(is_dropped);
         self.shared_flows.abandon(is_dropped);
         let mut budgets = self.budgets.lock();
@@ -360,7 +360,7 @@ impl Attempts {
         budgets.granted[self.driver.number].retain(|invocation| !is_lost(*invocation));
         let started = budgets.change_limits(&mut self.admitted, |limits| limits.abandon(is_dropped));
         self.due.extend(budgets.distribute(started, self.driver));
-        kept
+        draining
     }
 
     /// Refuses further loans from other nodes.

@@ -9,7 +9,7 @@ use abide_partition::{ChangedRows, FeedRequest};
 use crossbeam_channel::{Receiver, Sender, TrySendError};
 use tokio::sync::oneshot;
 
-use super::attempts::{KeptCommands, LoanEvent, Relayer, SlotLimit};
+use super::attempts::{DrainingCommands, LoanEvent, Relayer, SlotLimit};
 use super::index::owner_of;
 use super::peers::{PeerInput, PeerQueues};
 use super::replicas::{LogPage, RewriteError, RewriteResponder, TrimDelay, TrimRequest};
@@ -100,7 +100,7 @@ impl DriverHandle {
     }
 
     /// Only the first call has an effect.
-    pub(crate) fn set_relayer(&self, relayer: Box<dyn Fn(KeptCommands) + Send + Sync>) {
+    pub(crate) fn set_relayer(&self, relayer: Box<dyn Fn(DrainingCommands) + Send + Sync>) {
         self.relayer.get_or_init(|| relayer);
     }
 

@@ -90,7 +90,7 @@ impl Handovers {
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
         let Some(term) = replicas.leadership(partition) else { return Ok(()) };
-        if partition == PartitionId::META || !attempts.can_keep(replicas) {
+        if partition == PartitionId::META || !attempts.can_hand_over(replicas) {
             return replicas.handle(partition, Input::Transfer { replica: to });
         }
         if self.departures.get(&partition).is_some_and(|departure| departure.term == term) {
@@ -116,7 +116,7 @@ impl Handovers {
                 }
                 DeparturePhase::Transferring { since } if since.elapsed() >= TRANSFER_TIME => {
                     if !self.stays_closed {
-                        let withdrawal = Handover { kept: Vec::new(), is_withdrawn: true };
+                        let withdrawal = Handover { draining: Vec::new(), is_withdrawn: true };
                         replicas.propose(id, Command::new(Body::Handover(withdrawal)))?;
                     }
                     departure.phase = DeparturePhase::Withdrawing { ticket: replicas.partition(id).ticket() };
@@ -157,7 +157,7 @@ impl Handovers {
     /// Announces the end of the leaderships that [`Handovers::close_all`] has closed.
     pub(super) fn announce_stop(replicas: &mut Replicas, attempts: &mut Attempts) -> Result<(), Fatal> {
         for id in replicas.ids() {
-            if id != PartitionId::META && replicas.leads(id) && attempts.can_keep(replicas) {
+            if id != PartitionId::META && replicas.leads(id) && attempts.can_hand_over(replicas) {
                 announce(id, replicas, attempts)?;
             }
         }
@@ -275,9 +275,9 @@ impl Handovers {
     }
 }
 
-/// Keeps the running attempts of a closed partition. Returns the ticket of the record.
+/// Lets the running attempts of a closed partition outlast the leadership. Returns the ticket of the record.
 fn announce(partition: PartitionId, replicas: &mut Replicas, attempts: &mut Attempts) -> Result<u64, Fatal> {
-    let kept = attempts.keep(partition, replicas)?;
-    replicas.propose(partition, Command::new(Body::Handover(Handover { kept, is_withdrawn: false })))?;
+    let draining = attempts.hand_over(partition, replicas)?;
+    replicas.propose(partition, Command::new(Body::Handover(Handover { draining, is_withdrawn: false })))?;
     Ok(replicas.partition(partition).ticket())
 }

@@ -150,7 +150,10 @@ impl Peers {
             return Ok(());
         }
         replicas.expire_exports()?;
-        let own = StatusPart { replicas: replicas.statuses(&attempts.keeping()), leads_any: replicas.leads_any() };
+        let own = StatusPart {
+            replicas: replicas.statuses(&attempts.draining_partitions()),
+            leads_any: replicas.leads_any(),
+        };
         if !self.driver.is_first() {
             self.board.post(self.driver, own, now);
             return Ok(());

@@ -1,4 +1,4 @@
-//! The state store as the drivers use it: it keeps the latest large rows of objects, and notices slow reads.
+//! The state store as the drivers use it: it caches the latest large rows of objects, and notices slow reads.
 //!
 //! A call reads its object's row for the load, and again when its command is applied. Each read of a large row would
 //! search the tables and decompress it.
@@ -14,9 +14,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The rows that a node keeps. Each needs to last for one commit only.
-const KEPT_ROWS_MAX: usize = 1024;
-const KEPT_ROW_BYTES_MAX: usize = 8 << 10;
+/// The rows that a node caches. Each needs to last for one commit only.
+const CACHED_ROWS_MAX: usize = 1024;
+const CACHED_ROW_BYTES_MAX: usize = 8 << 10;
 /// The position of the table's tag in a key, after the partition and generation.
 const TAG_OFFSET: usize = 2;
 
@@ -33,13 +33,13 @@ const POINTS_MAX: u32 = 16 * SLOW_READ_POINTS;
 pub(super) struct DriverStore {
     store: Arc<dyn StateStore>,
     /// By the hash of the key.
-    kept: Box<[Mutex<Option<KeptRow>>]>,
-    /// The number of finished writes. Each outdates all kept rows.
+    cached: Box<[Mutex<Option<CachedRow>>]>,
+    /// The number of finished writes. Each outdates all cached rows.
     writes: AtomicU64,
     points: AtomicU32,
 }
 
-struct KeptRow {
+struct CachedRow {
     key: Box<[u8]>,
     value: Bytes,
     /// [`DriverStore::writes`] before the row was read.
@@ -76,8 +76,8 @@ fn thread_sleeps() -> Option<u64> {
 
 impl DriverStore {
     pub(super) fn new(store: Arc<dyn StateStore>) -> Self {
-        let kept = (0..KEPT_ROWS_MAX).map(|_| Mutex::default()).collect();
-        Self { store, kept, writes: AtomicU64::new(0), points: AtomicU32::new(0) }
+        let cached = (0..CACHED_ROWS_MAX).map(|_| Mutex::default()).collect();
+        Self { store, cached, writes: AtomicU64::new(0), points: AtomicU32::new(0) }
     }
 
     /// Returns whether recent reads of objects have waited for the disk.
@@ -101,7 +101,7 @@ impl DriverStore {
     }
 
     fn get_object(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        let slot = &self.kept[(xxh3_64(key) % KEPT_ROWS_MAX as u64) as usize];
+        let slot = &self.cached[(xxh3_64(key) % CACHED_ROWS_MAX as u64) as usize];
         let writes = self.writes.load(Ordering::Acquire);
         if let Some(row) = slot.lock().as_ref().filter(|row| row.writes == writes && *row.key == *key) {
             return Ok(Some(row.value.clone()));
@@ -109,9 +109,10 @@ impl DriverStore {
         let started = self.begin_read();
         let value = self.store.get(key)?;
         self.record_read(started.waited(), value.as_ref().map_or(0, Bytes::len));
-        if let Some(value) = value.as_ref().filter(|it| (COMPRESSED_BYTES_MIN..=KEPT_ROW_BYTES_MAX).contains(&it.len()))
+        if let Some(value) =
+            value.as_ref().filter(|it| (COMPRESSED_BYTES_MIN..=CACHED_ROW_BYTES_MAX).contains(&it.len()))
         {
-            *slot.lock() = Some(KeptRow { key: key.into(), value: value.clone(), writes });
+            *slot.lock() = Some(CachedRow { key: key.into(), value: value.clone(), writes });
         }
         Ok(value)
     }

@@ -184,8 +184,10 @@ impl LivenessTracker {
 
 /// Adds the groups that a node leads to `seen`. The highest term wins.
 pub fn groups(report: &LastStatus, seen: &mut Seen) {
-    let keeping = report.status.replicas.iter().filter(|replica| replica.has_kept_attempts);
-    seen.keeping.extend(keeping.map(|replica| (PartitionId(replica.partition), ReplicaId::from_u64(replica.replica))));
+    let with_draining_attempts = report.status.replicas.iter().filter(|replica| replica.has_draining_attempts);
+    seen.with_draining_attempts.extend(
+        with_draining_attempts.map(|replica| (PartitionId(replica.partition), ReplicaId::from_u64(replica.replica))),
+    );
     for replica in report.status.replicas.iter().filter(|replica| replica.leads) {
         let known = seen.groups.entry(PartitionId(replica.partition)).or_default();
         if replica.term >= known.term {

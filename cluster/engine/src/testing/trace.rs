@@ -106,7 +106,7 @@ impl Trace {
             Body::Feed(_) => "feed".to_owned(),
             Body::Ingest(_) => "ingest".to_owned(),
             Body::Meta(_) => "meta".to_owned(),
-            Body::Handover(handover) => format!("handover    {} kept", handover.kept.len()),
+            Body::Handover(handover) => format!("handover    {} kept", handover.draining.len()),
             Body::Relay(relay) => return self.command(relay.command.as_ref()?.body.as_ref()?),
             Body::Yield(order) => format!("yielded     {} {}", self.target(&order.attempt.id), show(&order.attempt.id)),
             Body::Activate(row) => format!("build       {:016x}", row.build),

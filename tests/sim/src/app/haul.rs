@@ -42,7 +42,7 @@ async fn drive(cx: &Flow, seed: u64) -> Result<(), Terminal> {
                 first.and(second)?;
             }
             1 => {
-                // A kept attempt receives the end of the sleep from another leader's entry.
+                // A draining attempt receives the end of the sleep from another leader's entry.
                 let (carried, slept) = cx.join(leg(&mut rng), cx.sleep(rng.millis(1, STEP_MS_MAX))).await;
                 carried?;
                 slept?;

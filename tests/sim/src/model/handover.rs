@@ -2,7 +2,7 @@
 
 use abide_model::active_build::ActiveBuildRow;
 use abide_model::command::{Append, AttemptFailed, Body, Command, LeaderStart, Next};
-use abide_model::handover::{AttemptYield, Handover, InterruptReason, KeptAttempt, LeaseRow, OpenSteps, Relay};
+use abide_model::handover::{AttemptYield, DrainingAttempt, Handover, InterruptReason, LeaseRow, OpenSteps, Relay};
 use abide_model::id::InvocationId;
 use abide_model::protocol::Failure;
 
@@ -47,7 +47,7 @@ impl PartitionModel {
     pub(super) fn announce(&mut self, handover: &Handover) {
         self.is_leaving = !handover.is_withdrawn;
         self.counts.count(if self.is_leaving { "handovers" } else { "withdrawn handovers" });
-        for attempt in &handover.kept {
+        for attempt in &handover.draining {
             if let Some(id) = self.current(attempt) {
                 self.counts.count("kept attempts");
                 self.grant_lease(id, None);
@@ -112,7 +112,7 @@ impl PartitionModel {
     }
 
     /// Returns the id of the invocation if `attempt` is running.
-    fn current(&self, attempt: &KeptAttempt) -> Option<InvocationId> {
+    fn current(&self, attempt: &DrainingAttempt) -> Option<InvocationId> {
         let id = InvocationId::from_bytes(&attempt.id)?;
         let inv = self.invocations.get(&id)?;
         let is_same = inv.attempt == attempt.attempt && inv.incarnation == attempt.incarnation;

@@ -115,7 +115,7 @@ fn slow_turn_after_loss_of_leadership_frees_its_callers() {
     wait_for_successor(&bench, slow, "beside-deposed");
 
     let partition = PartitionId::of(slow.partition_key, PARTITIONS);
-    bench.host.handle().deliver(0, vec![HostEvent::Lost { partition, kept: Vec::new() }]);
+    bench.host.handle().deliver(0, vec![HostEvent::Lost { partition, draining: Vec::new() }]);
     for caller in [first, second] {
         assert_eq!(caller.wait(), Reply::Refused(Refusal::NotLeader));
     }

@@ -1,25 +1,25 @@
 use abide_model::command::{Body, Command, Next, Verb};
 use abide_model::effect::{Answer, Effect};
-use abide_model::handover::{AttemptYield, Handover, InterruptReason, KeptAttempt, LEASE_MS, OpenSteps, Relay};
+use abide_model::handover::{AttemptYield, DrainingAttempt, Handover, InterruptReason, LEASE_MS, OpenSteps, Relay};
 use abide_model::id::InvocationId;
 use abide_model::protocol::Code;
 use abide_model::table::Failures;
 
 use crate::testing::*;
 
-/// A flow whose first attempt the leader of term 1 has kept.
-struct KeptFlow {
+/// A flow whose first attempt the leader of term 1 has handed over.
+struct DrainingFlow {
     world: World,
     id: InvocationId,
-    attempt: KeptAttempt,
+    attempt: DrainingAttempt,
 }
 
-impl KeptFlow {
+impl DrainingFlow {
     fn new() -> Self {
         let mut world = World::new();
         let id = world.start_flow(1, flow_on("k"));
-        let attempt = KeptAttempt { id: bytes(id), attempt: 1, incarnation: world.row(id).incarnation };
-        world.apply(Body::Handover(Handover { kept: vec![attempt.clone()], is_withdrawn: false }));
+        let attempt = DrainingAttempt { id: bytes(id), attempt: 1, incarnation: world.row(id).incarnation };
+        world.apply(Body::Handover(Handover { draining: vec![attempt.clone()], is_withdrawn: false }));
         Self { world, id, attempt }
     }
 
@@ -58,7 +58,7 @@ fn reasons(effects: &[Effect]) -> Vec<InterruptReason> {
 
 #[test]
 fn repeated_relay_under_later_leaders_commits_once() {
-    let mut flow = KeptFlow::under_next_leader();
+    let mut flow = DrainingFlow::under_next_leader();
     for term in [3, 4] {
         assert!(flow.relay(0, Some(flow.step_result())).contains(&answered(7, Answer::Appended)));
         flow.world.apply(lead(term));
@@ -69,7 +69,7 @@ fn repeated_relay_under_later_leaders_commits_once() {
 
 #[test]
 fn yield_starts_the_next_attempt_without_a_failure() {
-    let mut flow = KeptFlow::under_next_leader();
+    let mut flow = DrainingFlow::under_next_leader();
     assert_eq!(flow.relay(0, Some(flow.give_way(None))), [start(flow.id), answered(7, Answer::NotFound)]);
     assert!(!flow.world.row(flow.id).has_failures);
     assert_eq!(flow.relay(1, Some(flow.step_result())), [answered(7, Answer::NotFound)]);
@@ -78,14 +78,14 @@ fn yield_starts_the_next_attempt_without_a_failure() {
 
 #[test]
 fn relayed_failure_backs_off() {
-    let mut flow = KeptFlow::under_next_leader();
+    let mut flow = DrainingFlow::under_next_leader();
     flow.relay(0, Some(failed(flow.id, 1, 1, Next::RetryAfter(10))));
     assert_eq!(flow.world.status(flow.id), "backing-off");
 }
 
 #[test]
 fn lease_expires_only_without_renewals() {
-    let mut flow = KeptFlow::under_next_leader();
+    let mut flow = DrainingFlow::under_next_leader();
     flow.world.at(LEASE_MS);
     flow.relay(0, None);
     assert_eq!(reasons(&flow.world.at(2 * LEASE_MS - 1).apply(fire())), []);
@@ -98,7 +98,7 @@ fn lease_expires_only_without_renewals() {
 
 #[test]
 fn time_without_a_leader_does_not_count_against_the_lease() {
-    let mut flow = KeptFlow::new();
+    let mut flow = DrainingFlow::new();
     flow.world.at(10 * LEASE_MS).apply(lead(2));
     assert!(!flow.world.apply(fire()).contains(&start(flow.id)));
 }
@@ -107,15 +107,15 @@ fn time_without_a_leader_does_not_count_against_the_lease() {
 fn relay_without_a_committed_handover_is_refused() {
     let mut world = World::new();
     let id = world.start_flow(1, flow_on("k"));
-    let attempt = KeptAttempt { id: bytes(id), attempt: 1, incarnation: world.row(id).incarnation };
-    let mut flow = KeptFlow { world, id, attempt };
+    let attempt = DrainingAttempt { id: bytes(id), attempt: 1, incarnation: world.row(id).incarnation };
+    let mut flow = DrainingFlow { world, id, attempt };
     assert_eq!(flow.relay(0, Some(flow.step_result())), [answered(7, Answer::NotFound)]);
 }
 
 #[test]
 fn operator_ends_the_lease_with_the_attempt() {
     for verb in [Verb::Pause, Verb::Kill] {
-        let mut flow = KeptFlow::under_next_leader();
+        let mut flow = DrainingFlow::under_next_leader();
         flow.world.apply(order(flow.id, verb));
         assert_eq!(flow.relay(0, Some(flow.step_result())), [answered(7, Answer::NotFound)], "{verb:?}");
         assert_eq!(reasons(&flow.world.at(2 * LEASE_MS).apply(fire())), [], "{verb:?}");
@@ -124,7 +124,7 @@ fn operator_ends_the_lease_with_the_attempt() {
 
 #[test]
 fn cut_step_enters_the_history_with_its_name() {
-    let mut flow = KeptFlow::under_next_leader();
+    let mut flow = DrainingFlow::under_next_leader();
     assert_eq!(reasons(&flow.relay(0, Some(flow.give_way(charge())))), [InterruptReason::Stopped]);
     let history = flow.world.rows.row::<Failures>(&flow.id).unwrap();
     let message = &history.attempts[0].failure.as_ref().unwrap().message;
@@ -133,7 +133,7 @@ fn cut_step_enters_the_history_with_its_name() {
 
 #[test]
 fn step_cut_under_a_leaving_leader_is_reported_by_the_next() {
-    let mut flow = KeptFlow::new();
+    let mut flow = DrainingFlow::new();
     assert_eq!(reasons(&flow.world.apply(flow.give_way(charge()))), []);
     let effects = flow.world.apply(lead(2));
     assert_eq!(reasons(&effects), [InterruptReason::Stopped]);
@@ -142,7 +142,7 @@ fn step_cut_under_a_leaving_leader_is_reported_by_the_next() {
 
 #[test]
 fn attempt_without_lease_counts_as_interrupted_only_after_an_unannounced_end() {
-    let announce = |is_withdrawn| Body::Handover(Handover { kept: Vec::new(), is_withdrawn });
+    let announce = |is_withdrawn| Body::Handover(Handover { draining: Vec::new(), is_withdrawn });
     for (records, expected) in [
         (vec![], vec![InterruptReason::LeaderLost]),
         (vec![announce(false)], vec![]),

@@ -1,6 +1,6 @@
 //! The attempts that must end, because their leader moves or their node stops (decision 0043).
 //!
-//! Such an attempt runs until its steps have ended. A *kept* one also outlasts the leadership. Its commands then go to a
+//! Such an attempt runs until its steps have ended. A *draining* one also outlasts the leadership. Its commands then go to a
 //! task that relays them to the current leader, and it receives its events from the local replica.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use abide_host::{AttemptRef, HostEvent};
 use abide_model::command::{Body, Form, Target};
 use abide_model::effect::Effect;
-use abide_model::handover::{KeptAttempt, Urgency};
+use abide_model::handover::{DrainingAttempt, Urgency};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::level;
 use abide_model::table::{Invocations, Status};
@@ -25,15 +25,15 @@ use crate::driver::replicas::Replicas;
 /// Maximum commands of one attempt that wait for their relay. Exceeding it interrupts the attempt.
 const QUEUED_MAX: usize = 4_096;
 
-/// The commands of a kept attempt. Dropping the receiver ends the attempt.
-pub(crate) struct KeptCommands {
+/// The commands of a draining attempt, which this node forwards to the new leader. Dropping the receiver ends the attempt.
+pub(crate) struct DrainingCommands {
     pub(crate) partition: PartitionId,
-    pub(crate) attempt: KeptAttempt,
+    pub(crate) attempt: DrainingAttempt,
     pub(crate) commands: mpsc::Receiver<Body>,
 }
 
 /// Starts the task that relays the commands. The engine sets it, because the drivers open earlier.
-pub(crate) type Relayer = Arc<OnceLock<Box<dyn Fn(KeptCommands) + Send + Sync>>>;
+pub(crate) type Relayer = Arc<OnceLock<Box<dyn Fn(DrainingCommands) + Send + Sync>>>;
 
 /// An attempt of a flow, and the order to end that it has received.
 pub(super) struct RunningFlow {
@@ -99,23 +99,23 @@ impl Finishing {
         self.attempts.remove(&invocation);
     }
 
-    /// Drops the attempts that end with the leadership. Returns the kept ones in ascending order.
+    /// Drops the attempts that end with the leadership. Returns the draining ones in ascending order.
     pub(super) fn abandon(&mut self, partition: PartitionId) -> Vec<InvocationId> {
         self.closed.remove(&partition);
-        self.attempts.retain(|_, attempt| attempt.partition != partition || attempt.is_kept());
+        self.attempts.retain(|_, attempt| attempt.partition != partition || attempt.is_draining());
         self.attempts.iter().filter(|(_, attempt)| attempt.partition == partition).map(|(id, _)| *id).collect()
     }
 }
 
 impl FinishingAttempt {
-    fn is_kept(&self) -> bool {
+    fn is_draining(&self) -> bool {
         matches!(self.path, CommandPath::Relayed(_))
     }
 }
 
 impl Attempts {
     /// Returns whether attempts can outlast a leadership.
-    pub(crate) fn can_keep(&self, replicas: &Replicas) -> bool {
+    pub(crate) fn can_hand_over(&self, replicas: &Replicas) -> bool {
         replicas.features() >= u32::from(level::HANDOVERS) && self.finishing.relayer.get().is_some()
     }
 
@@ -128,7 +128,7 @@ impl Attempts {
         }
         self.finishing.closed.insert(partition, Vec::new());
         // An older build would misread the order for an attempt that it has borrowed.
-        let covers_lent = self.can_keep(replicas);
+        let covers_lent = self.can_hand_over(replicas);
         for id in self.started(|id| replicas.partition_of(id.partition_key) == partition) {
             if (covers_lent || !self.loans.is_lent(id))
                 && let Some(row) = check_read(partition, replicas.view(partition).get::<Invocations>(&id))?
@@ -152,22 +152,26 @@ impl Attempts {
 
     /// Makes the attempts that [`Attempts::close`] has listed outlast the leadership. The caller must propose the result
     /// before any other command.
-    pub(crate) fn keep(&mut self, partition: PartitionId, replicas: &mut Replicas) -> Result<Vec<KeptAttempt>, Fatal> {
+    pub(crate) fn hand_over(
+        &mut self,
+        partition: PartitionId,
+        replicas: &mut Replicas,
+    ) -> Result<Vec<DrainingAttempt>, Fatal> {
         let Some(relayer) = self.finishing.relayer.get() else { return Ok(Vec::new()) };
-        let mut kept = Vec::new();
+        let mut draining = Vec::new();
         for attempt in self.finishing.attempts.values_mut() {
             if attempt.partition == partition && matches!(attempt.path, CommandPath::Direct) {
                 let (sender, commands) = mpsc::channel(QUEUED_MAX);
                 attempt.path = CommandPath::Relayed(sender);
-                kept.push(attempt.flow.reference.as_kept());
-                relayer(KeptCommands { partition, attempt: attempt.flow.reference.as_kept(), commands });
+                draining.push(attempt.flow.reference.as_draining());
+                relayer(DrainingCommands { partition, attempt: attempt.flow.reference.as_draining(), commands });
             }
         }
-        if !kept.is_empty() {
+        if !draining.is_empty() {
             self.finishing.observed.insert(partition);
             replicas.handle(partition, Input::Observe(true))?;
         }
-        Ok(kept)
+        Ok(draining)
     }
 
     /// Orders the listed attempts to end. If the node stops, that includes the borrowed ones.
@@ -180,7 +184,7 @@ impl Attempts {
         }
     }
 
-    /// Takes the command of a kept attempt. Returns any other.
+    /// Takes the command of a draining attempt. Returns any other.
     #[inline]
     pub(crate) fn relay(&mut self, body: Body) -> Option<Body> {
         if self.finishing.attempts.is_empty() {
@@ -197,29 +201,29 @@ impl Attempts {
         None
     }
 
-    pub(super) fn is_kept(&self, invocation: InvocationId) -> bool {
-        self.finishing.attempts.get(&invocation).is_some_and(FinishingAttempt::is_kept)
+    pub(super) fn is_draining(&self, invocation: InvocationId) -> bool {
+        self.finishing.attempts.get(&invocation).is_some_and(FinishingAttempt::is_draining)
     }
 
-    pub(super) fn kept(&self) -> impl Iterator<Item = &AttemptRef> {
-        self.finishing.attempts.values().filter(|attempt| attempt.is_kept()).map(|attempt| &attempt.flow.reference)
+    pub(super) fn draining(&self) -> impl Iterator<Item = &AttemptRef> {
+        self.finishing.attempts.values().filter(|attempt| attempt.is_draining()).map(|attempt| &attempt.flow.reference)
     }
 
-    /// Passes an event from another leader's entry to its attempt, if this node has kept that.
+    /// Passes an event from another leader's entry to its attempt, if that is draining on this node.
     pub(crate) fn observe(&mut self, effect: Effect, replicas: &Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         let (invocation, event) = match effect {
             Effect::Notify { invocation, attempt, index, entry } => {
                 (invocation, HostEvent::Notify { invocation, attempt, index, entry })
             }
             Effect::Appended { invocation, attempt } => (invocation, HostEvent::Appended { invocation, attempt }),
-            Effect::Abort { invocation, .. } if self.is_kept(invocation) => {
+            Effect::Abort { invocation, .. } if self.is_draining(invocation) => {
                 self.end(invocation);
                 host.push(invocation.partition_key, HostEvent::Abort { invocation, object: None });
                 return Ok(());
             }
             _ => return Ok(()),
         };
-        let Some(attempt) = self.finishing.attempts.get_mut(&invocation).filter(|attempt| attempt.is_kept()) else {
+        let Some(attempt) = self.finishing.attempts.get_mut(&invocation).filter(|attempt| attempt.is_draining()) else {
             return Ok(());
         };
         let partition = attempt.partition;
@@ -241,15 +245,15 @@ impl Attempts {
         Ok(())
     }
 
-    /// Ends the kept attempts of a replica that no longer applies every entry, because they would miss events.
-    pub(crate) fn break_kept(&mut self, partition: PartitionId) {
+    /// Ends the draining attempts of a replica that no longer applies every entry, because they would miss events.
+    pub(crate) fn break_draining(&mut self, partition: PartitionId) {
         let of_partition = self.finishing.attempts.values_mut().filter(|attempt| attempt.partition == partition);
-        for attempt in of_partition.filter(|attempt| attempt.is_kept()) {
+        for attempt in of_partition.filter(|attempt| attempt.is_draining()) {
             attempt.path = CommandPath::Broken;
         }
     }
 
-    /// Aborts the kept attempts whose relay has ended.
+    /// Aborts the draining attempts whose relay has ended.
     pub(crate) fn end_broken_relays(&mut self, replicas: &mut Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         let mut ended = Vec::new();
         for (id, attempt) in &mut self.finishing.attempts {
@@ -270,16 +274,21 @@ impl Attempts {
         for id in ended {
             self.end(id);
         }
-        let in_use = self.keeping();
+        let in_use = self.draining_partitions();
         for partition in self.finishing.observed.extract_if(.., |partition| !in_use.contains(partition)) {
             replicas.handle(partition, Input::Observe(false))?;
         }
         Ok(())
     }
 
-    /// Returns the partitions in which this node has kept attempts.
-    pub(crate) fn keeping(&self) -> BTreeSet<PartitionId> {
-        self.finishing.attempts.values().filter(|attempt| attempt.is_kept()).map(|attempt| attempt.partition).collect()
+    /// Returns the partitions in which this node has draining attempts.
+    pub(crate) fn draining_partitions(&self) -> BTreeSet<PartitionId> {
+        self.finishing
+            .attempts
+            .values()
+            .filter(|attempt| attempt.is_draining())
+            .map(|attempt| attempt.partition)
+            .collect()
     }
 
     /// Returns the handler of each attempt that has the order to end, and has not ended.

@@ -448,7 +448,7 @@ impl Attempts {
             }
             LoanEvent::AttemptCommands { id, attempt, bodies, responder } => {
                 let partition = replicas.partition_of(id.partition_key);
-                let has_leader = replicas.leads(partition) || self.is_kept(id);
+                let has_leader = replicas.leads(partition) || self.is_draining(id);
                 if !has_leader || self.loans.lent.get(&id).is_none_or(|lent| lent.attempt != attempt) {
                     let _ = responder.send(Err(Refusal::NotFound));
                     return Ok(());
@@ -487,7 +487,7 @@ impl Attempts {
         let object = shared_object(&start).cloned();
         let shared =
             object.map(|id| BorrowedObject { id, versions: start.latest.insert(LatestState::default()).sender() });
-        // This attempt replaces one that the node has kept.
+        // This attempt replaces one that is draining on this node.
         self.end(invocation);
         let flow = RunningFlow::new(AttemptRef::of(&start), &start.work.target);
         let borrowed = Borrowed { attempt: start.attempt, flow, commands: Some(commands), shared };

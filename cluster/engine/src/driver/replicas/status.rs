@@ -12,10 +12,10 @@ use crate::cluster::wire::{FollowerStatus, HashPoint, ReplicaStatus, SavedStatus
 const REPORTED_HASHES: usize = 16;
 
 impl Replicas {
-    /// `keeping` lists the partitions in which this node has kept attempts.
-    pub(crate) fn statuses(&self, keeping: &BTreeSet<PartitionId>) -> Vec<ReplicaStatus> {
+    /// `draining_partitions` lists the partitions in which this node has draining attempts.
+    pub(crate) fn statuses(&self, draining_partitions: &BTreeSet<PartitionId>) -> Vec<ReplicaStatus> {
         let status = |(id, local): (&PartitionId, _)| ReplicaStatus {
-            has_kept_attempts: keeping.contains(id),
+            has_draining_attempts: draining_partitions.contains(id),
             ..replica_status(*id, local, self.cluster.saved(*id))
         };
         self.open.iter().map(status).collect()
@@ -41,7 +41,7 @@ fn replica_status(id: PartitionId, local: &LocalReplica, saved: Option<Saved>) -
         durable: local.durable,
         copy_of: local.copy_of,
         active_build: local.partition.active_build().build,
-        has_kept_attempts: false,
+        has_draining_attempts: false,
         members: stats.leading.then_some(stats.members),
         progress: stats
             .progress
