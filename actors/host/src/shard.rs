@@ -51,7 +51,7 @@ use residents::{Resident, Residents};
 /// Maximum inputs to handle before yielding to objects and flows.
 const BATCH: usize = 256;
 
-/// Pause between two portions of a sweep, in which the thread serves calls.
+/// Pause between two chunks of a sweep, in which the thread serves calls.
 const PASSIVATION_PAUSE: Duration = Duration::from_millis(1);
 
 /// A message to a handler thread.
@@ -71,7 +71,7 @@ pub(crate) struct Shard<P: Port> {
     objects: Residents<ActiveObject<P>>,
     /// Whether a sweep is scheduled. A shard without objects schedules none.
     sweeping: bool,
-    /// Whether a further portion of idle objects is scheduled to leave.
+    /// Whether a further chunk of idle objects is scheduled to leave.
     passivating: bool,
     flows: FlowPool<P>,
     deployed: DeployedAttempts,
@@ -512,7 +512,7 @@ impl<P: Port> Shard<P> {
         set(&self.env.metrics.local_queue_depth, waiting);
     }
 
-    /// Evicts a portion of the objects that are idle for too long or exceed the memory limit, and plans the next one.
+    /// Evicts a chunk of the objects that are idle for too long or exceed the memory limit, and plans the next one.
     fn passivate(&mut self, cx: &mut Context<Self>) {
         let Env { settings, memory, metrics, .. } = &*self.env;
         let now = Instant::now();

@@ -1,6 +1,7 @@
 //! Properties of the machine as a whole.
 
 mod arbitrary;
+mod chunks;
 mod edges;
 mod erasure_gaps;
 mod erasures;
@@ -8,7 +9,6 @@ mod formats;
 mod incarnations;
 mod network;
 mod older;
-mod portions;
 mod quotas;
 mod repeat;
 mod scans;

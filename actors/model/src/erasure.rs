@@ -1,6 +1,6 @@
 //! The deletion of objects and the erasure of keys. Since [`crate::level::ERASURE`].
 //!
-//! One partition starts an erasure and sends it to all others. Each of them removes its own rows in portions. Only the
+//! One partition starts an erasure and sends it to all others. Each of them removes its own rows in chunks. Only the
 //! messages and the rows of unfinished erasures name the keys, so no trace of them remains in the tables afterwards.
 
 use std::fmt;

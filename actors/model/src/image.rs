@@ -15,12 +15,12 @@ use crate::id::ObjectId;
 use crate::table::{self, Entries, Fields, LogRestore, Objects, RestoredLogs};
 use crate::view::{RawView, ReadError, View as _};
 
-/// Maximum entries of an [`EntryPortion`].
-const PORTION_ENTRIES_MAX: usize = 2_000;
-/// A portion ends after the entry that reaches this size, in bytes.
-const PORTION_BYTES_SOFT_MAX: usize = 1 << 20;
+/// Maximum entries of an [`EntryChunk`].
+const CHUNK_ENTRIES_MAX: usize = 2_000;
+/// A chunk ends after the entry that reaches this size, in bytes.
+const CHUNK_BYTES_SOFT_MAX: usize = 1 << 20;
 
-/// The state of an object, without the entries of its collections. [`EntryPortion`] reads those.
+/// The state of an object, without the entries of its collections. [`EntryChunk`] reads those.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StateImage {
     pub version: StateVersion,
@@ -62,9 +62,9 @@ impl StateImage {
         for collection in &self.collections {
             let mut next = Some(Bytes::new());
             while let Some(from) = next {
-                let portion = EntryPortion::read(view, object, collection, &from)?;
-                digest.add(&portion);
-                next = portion.next;
+                let chunk = EntryChunk::read(view, object, collection, &from)?;
+                digest.add(&chunk);
+                next = chunk.next;
             }
         }
         Ok(digest.finish())
@@ -73,20 +73,20 @@ impl StateImage {
 
 /// Consecutive entries of a collection, with their encoded keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EntryPortion {
+pub struct EntryChunk {
     pub entries: Vec<EntryChange>,
-    /// The key at which the next portion starts.
+    /// The key at which the next chunk starts.
     pub next: Option<Bytes>,
 }
 
-impl EntryPortion {
-    /// Estimates the number of full portions in a collection.
+impl EntryChunk {
+    /// Estimates the number of full chunks in a collection.
     #[must_use]
     pub fn count(collection: &CollectionRow) -> u64 {
-        (collection.head.len / PORTION_ENTRIES_MAX as u64).max(collection.bytes / PORTION_BYTES_SOFT_MAX as u64)
+        (collection.head.len / CHUNK_ENTRIES_MAX as u64).max(collection.bytes / CHUNK_BYTES_SOFT_MAX as u64)
     }
 
-    /// Reads up to 2,000 entries or about 1 MiB from the key `from` on. An empty key selects the first portion.
+    /// Reads up to 2,000 entries or about 1 MiB from the key `from` on. An empty key selects the first chunk.
     ///
     /// # Errors
     /// [`ReadError`] when the view cannot be read.
@@ -98,19 +98,19 @@ impl EntryPortion {
     ) -> Result<Self, ReadError> {
         let first = index_key(collection.head.first);
         let from = if collection.head.has_trimmed(from) { &first } else { from };
-        let mut portion = Self::default();
+        let mut chunk = Self::default();
         let mut bytes = 0;
         let end = row_key(object, collection.id, KEY_END);
         view.scan_bytes::<Entries>(&row_key(object, collection.id, from), &end, &mut |(_, _, key), entry| {
-            if portion.entries.len() == PORTION_ENTRIES_MAX || bytes >= PORTION_BYTES_SOFT_MAX {
-                portion.next = Some(key);
+            if chunk.entries.len() == CHUNK_ENTRIES_MAX || bytes >= CHUNK_BYTES_SOFT_MAX {
+                chunk.next = Some(key);
                 return ControlFlow::Break(());
             }
             bytes += key.len() + entry.value.len();
-            portion.entries.push(EntryChange { key, value: Some(entry.value) });
+            chunk.entries.push(EntryChange { key, value: Some(entry.value) });
             ControlFlow::Continue(())
         })?;
-        Ok(portion)
+        Ok(chunk)
     }
 }
 
@@ -133,12 +133,12 @@ impl ImageDigest {
         digest
     }
 
-    /// Adds the next portion. The caller adds all portions of each collection of the image, in order.
-    pub fn add(&mut self, portion: &EntryPortion) {
-        for entry in &portion.entries {
+    /// Adds the next chunk. The caller adds all chunks of each collection of the image, in order.
+    pub fn add(&mut self, chunk: &EntryChunk) {
+        for entry in &chunk.entries {
             self.write(b'e', &entry.key, entry.value.as_deref().unwrap_or_default());
         }
-        if portion.next.is_none() {
+        if chunk.next.is_none() {
             self.0.update(b".");
         }
     }
@@ -169,7 +169,7 @@ pub struct RestoreMark {
 pub struct RestoreStep {
     /// Whether the step only stages entries, and leaves the state as it is.
     #[prost(bool, tag = "1")]
-    pub is_portion: bool,
+    pub is_chunk: bool,
     /// If the edit expects no version, the time at which the object was seen absent, in ms since the Unix epoch.
     #[prost(uint64, tag = "2")]
     pub absent_at: u64,
@@ -180,12 +180,12 @@ pub struct RestoreStep {
     pub life: u64,
 }
 
-/// Entries for a collection under its new id. A portion sets only the first three fields.
+/// Entries for a collection under its new id. A chunk sets only the first three fields.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CollectionLoad {
     #[prost(message, required, tag = "1")]
     pub id: CollectionId,
-    /// Whether an earlier portion has created the collection.
+    /// Whether an earlier chunk has created the collection.
     #[prost(bool, tag = "2")]
     pub is_staged: bool,
     /// In ascending order of their keys.

@@ -46,7 +46,7 @@ pub enum ImportAction {
     /// Creates a placeholder, and marks its key.
     #[prost(message, boxed, tag = "5")]
     Started(Box<ImportedCall>),
-    /// Releases a portion of the invocations that wait for a key, and removes its mark after the last one.
+    /// Releases a chunk of the invocations that wait for a key, and removes its mark after the last one.
     #[prost(message, tag = "6")]
     Open(ImportedKey),
     /// Removes the link of a call, by its binary id, once the source no longer has that call.

@@ -211,7 +211,7 @@ pub struct IndexDefinitionRow {
     pub origin: i32,
     #[prost(enumeration = "IndexPhase", tag = "3")]
     pub phase: i32,
-    /// The row key at which the next portion starts.
+    /// The row key at which the next chunk starts.
     #[prost(bytes = "bytes", tag = "4")]
     pub cursor: Bytes,
     /// The number of objects that the backfill has visited.

@@ -108,10 +108,10 @@ pub const PERMIT_RECOVERY: u8 = LEVEL_13;
 pub const RESTART_ORIGINS: u8 = LEVEL_13;
 /// An invocation keeps signals that arrive before it starts, whatever its form.
 pub const EARLY_SIGNALS: u8 = LEVEL_13;
-/// A new leader takes over its backlog in portions.
-pub const PORTIONED_TAKEOVER: u8 = LEVEL_13;
+/// A new leader takes over its backlog in chunks.
+pub const CHUNKED_TAKEOVER: u8 = LEVEL_13;
 /// The kill of a large call tree continues in later commands.
-pub const PORTIONED_KILLS: u8 = LEVEL_13;
+pub const CHUNKED_KILLS: u8 = LEVEL_13;
 /// Handlers can delete their object, and keys can be erased. Nodes check this level before they create such a command.
 pub const ERASURE: u8 = LEVEL_13;
 /// A joining node can replace the member that had its address.

@@ -66,7 +66,7 @@ pub const PART_FLOW_WAIT_MS: u64 = 250;
 pub const ENTRY_CHANGES_MAX: usize = 10_000;
 /// Maximum collections of one object, including those that a running flow has replaced.
 pub const COLLECTIONS_PER_OBJECT_MAX: usize = 256;
-/// Time for which the staged entries of a restore are kept after the last portion, in ms.
+/// Time for which the staged entries of a restore are kept after the last chunk, in ms.
 pub const STAGED_ENTRIES_RETENTION_MS: u64 = 60 * 60 * 1_000;
 /// Maximum bytes that one execution of a step streams to a log. Its attempt keeps them in memory.
 pub const STEP_OUTPUT_BYTES_MAX: usize = 16 << 20;
@@ -151,7 +151,7 @@ pub const EXPIRED_ROWS_PER_COMMAND_SOFT_MAX: usize = 4_096;
 pub const SCHEDULE_LATE_MS: u64 = 10_000;
 /// Maximum runs of one firing. A schedule that has missed more fires again.
 pub const SCHEDULE_CATCH_UP_MAX: usize = 100;
-/// Maximum queued runs of a schedule. The leader queues the next portion once it fits.
+/// Maximum queued runs of a schedule. The leader queues the next chunk once it fits.
 pub const SCHEDULE_QUEUED_MAX: usize = 2 * SCHEDULE_CATCH_UP_MAX;
 /// Maximum tracked runs of a schedule. Older runs continue untracked.
 pub const SCHEDULE_ACTIVE_MAX: usize = 64;

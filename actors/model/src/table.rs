@@ -289,7 +289,7 @@ table! {
 }
 table! {
     /// The row exists while a new leader has work of earlier ones left to find, or while the leader hands over. Since
-    /// [`crate::level::PORTIONED_TAKEOVER`].
+    /// [`crate::level::CHUNKED_TAKEOVER`].
     Takeovers, 0x1B, "takeovers", () => TakeoverRow,
     |_key, _out| {}, |_parts| { Some(()) },
     |_key, _value| RowOwner::Discarded
@@ -784,15 +784,15 @@ pub enum Expiry {
     /// The pause before the flows that wait for permits are woken, from this id on. Since
     /// [`crate::level::PERMIT_RECOVERY`].
     Waiters(InvocationId),
-    /// The next portion of a row of [`ActiveErasures`]. The step distinguishes portions that are due at the same time.
+    /// The next chunk of a row of [`ActiveErasures`]. The step distinguishes chunks that are due at the same time.
     Erasure { number: u64, step: u64 },
     /// A row of [`Erasures`].
     ErasureRecord(ErasureId),
     /// A row of [`ErasedRequests`].
     ErasedRequest(InvocationId),
-    /// The pause before the next portion of an index that is being built or dropped.
+    /// The pause before the next chunk of an index that is being built or dropped.
     Index(IndexId),
-    /// The pause before the next portion of a service's feed that is being dropped.
+    /// The pause before the next chunk of a service's feed that is being dropped.
     Feed(String),
     /// A row of [`FeedChanges`] that reports a removal.
     FeedMark { service: String, number: u64 },

@@ -29,7 +29,7 @@ pub struct Plan {
 
 /// Plans the runs of a schedule that became due at `due`. Times up to [`SCHEDULE_LATE_MS`] before
 /// `now` are on time and always run. `catch_up` selects among the older ones: none, the latest, or
-/// all, in portions of [`SCHEDULE_CATCH_UP_MAX`] runs. The work is bounded for any delay. A
+/// all, in chunks of [`SCHEDULE_CATCH_UP_MAX`] runs. The work is bounded for any delay. A
 /// `now` before `due` counts as `due`.
 #[must_use]
 pub fn plan(spec: &Spec, due: Millis, now: Millis, catch_up: CatchUp) -> Plan {

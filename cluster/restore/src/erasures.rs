@@ -27,7 +27,7 @@ use traces::TraceSearch;
 /// Bytes of memory for the erasures that a command reads to hide their keys.
 const SAVED_BYTES_MAX: usize = 256 << 20;
 /// Bytes of memory for the erasures that a restore repeats at once.
-const PORTION_BYTES_SOFT_MAX: usize = 8 << 20;
+const CHUNK_BYTES_SOFT_MAX: usize = 8 << 20;
 /// Most ids in each set of erasures whose keys a restore lacks or does not need. They take about 100 MiB.
 const KEYLESS_MAX: usize = 4 << 20;
 /// Most ids that the refusal of a restore names.
@@ -295,7 +295,7 @@ struct Repetition<'a> {
     is_supported: bool,
     ids: BTreeSet<ErasureId>,
     /// Those of `ids` that have yet to begin.
-    portion: SavedErasures,
+    chunk: SavedErasures,
     /// The erasures that the tables lack, and whose keys are unknown.
     keyless: BTreeSet<ErasureId>,
     /// Erasures that all partitions have. Each snapshot names them again, and a check reads every partition.
@@ -394,35 +394,35 @@ impl Repetition<'_> {
         self.ids.insert(id);
         self.keyless.remove(&id);
         if let Some(keys) = keys.filter(|_| self.is_supported) {
-            self.portion.insert(id, keys);
+            self.chunk.insert(id, keys);
         }
-        if self.portion.bytes >= PORTION_BYTES_SOFT_MAX { self.begin_portion() } else { Ok(()) }
+        if self.chunk.bytes >= CHUNK_BYTES_SOFT_MAX { self.begin_chunk() } else { Ok(()) }
     }
 
-    /// Removes the keys of the portion from the audit log and the subscriptions, and begins its erasures.
-    fn begin_portion(&mut self) -> Result<(), RestoreError> {
-        let portion = std::mem::take(&mut self.portion);
-        if portion.by_id.is_empty() {
+    /// Removes the keys of the chunk from the audit log and the subscriptions, and begins its erasures.
+    fn begin_chunk(&mut self) -> Result<(), RestoreError> {
+        let chunk = std::mem::take(&mut self.chunk);
+        if chunk.by_id.is_empty() {
             return Ok(());
         }
         if let Some(redact) = self.options.replay.redactor {
             let is_erased = |service: Option<&str>, key: &str| {
                 let stored = service.map(|name| self.stored_names.get(name).map_or(name, String::as_str));
-                portion.of_key(stored, key).next().is_some()
+                chunk.of_key(stored, key).next().is_some()
             };
             update::<AuditEntries>(self.tables.store, PartitionId::META, |_, place, entry| {
                 Ok(Vec::from_iter(redact(&entry, &is_erased).map(|redacted| put::<AuditEntries>(&place, &redacted))))
             })?;
         }
-        subscriptions::exclude_erased(self.tables.store, &portion.by_id, &mut self.kafka)?;
+        subscriptions::exclude_erased(self.tables.store, &chunk.by_id, &mut self.kafka)?;
         if self.kafka.has_clusters {
-            self.keys.extend(portion.by_id.values().cloned());
-            self.key_bytes += portion.bytes;
+            self.keys.extend(chunk.by_id.values().cloned());
+            self.key_bytes += chunk.bytes;
         }
         if self.key_bytes > SAVED_BYTES_MAX {
             return Err(RestoreError::TooManyErasures);
         }
-        begin(portion, self.tables)
+        begin(chunk, self.tables)
     }
 
     /// Forgets the keyless erasures that need no repetition, because their messages were in flight.
@@ -483,7 +483,7 @@ pub(crate) async fn repeat(
         tables,
         is_supported: tables.level >= level::ERASURE.into(),
         ids: BTreeSet::new(),
-        portion: SavedErasures::default(),
+        chunk: SavedErasures::default(),
         keyless: BTreeSet::new(),
         begun: BTreeSet::new(),
         stored_names: StoredNames::new(),
@@ -499,7 +499,7 @@ pub(crate) async fn repeat(
         return Err(RestoreError::UnrecordedErasure { named: named.join(","), count: found.keyless.len() });
     }
     found.refuse_undecided(&undecided).await?;
-    found.begin_portion()?;
+    found.begin_chunk()?;
     let mut report = RepeatedErasures {
         unsupported: Vec::from_iter(found.keyless),
         damage: found.damage,

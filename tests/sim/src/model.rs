@@ -102,7 +102,7 @@ pub(crate) struct PartitionModel {
     lines: Vec<line::LineMember>,
     unique: UniqueModel,
     erasures: ErasuresModel,
-    /// The due time and the first invocation of each portion of waiters that a leader has yet to wake.
+    /// The due time and the first invocation of each chunk of waiters that a leader has yet to wake.
     wakes: BTreeSet<(u64, InvocationId)>,
     /// The log time of the last command that removed expired rows.
     swept_at: u64,

@@ -123,7 +123,7 @@ pub(crate) struct IndexLoad {
     pub(crate) has_plain_queries: bool,
     /// The number of live queries.
     pub(crate) subscriber_count: usize,
-    /// Whether one partition has so many tickets that a backfill takes two portions.
+    /// Whether one partition has so many tickets that a backfill takes two chunks.
     pub(crate) has_long_backfills: bool,
 }
 

@@ -30,7 +30,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("Outbox", Stays("messages that the erased key has sent")),
     ("Sequences", NoData),
     ("Ready", Follows(&["Invocations"])),
-    // Each command that runs a portion of an erasure first moves these positions to existing rows.
+    // Each command that runs a chunk of an erasure first moves these positions to existing rows.
     ("Takeovers", Follows(&["Invocations"])),
     ("ActiveBuilds", NoData),
     ("Promises", Scanned),

@@ -1,7 +1,7 @@
 //! The objects in a shard's memory, by name and by their last use.
 //!
 //! Freeing thousands of objects at once would stall the thread for tens of milliseconds. An activation therefore evicts
-//! only as many as it must, and a sweep works in portions.
+//! only as many as it must, and a sweep works in chunks.
 //!
 //! A use does not touch the order. An object moves to its right place only when it reaches the front.
 
@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 /// Pause between searches for an idle object while nearly all are busy.
 const CROWDED_TIME: Duration = Duration::from_millis(100);
-/// Objects that one portion of a sweep visits. Freeing them takes about a millisecond.
-const PORTION_VISITS_MAX: usize = 128;
+/// Objects that one chunk of a sweep visits. Freeing them takes about a millisecond.
+const CHUNK_VISITS_MAX: usize = 128;
 
 pub(super) trait Resident {
     /// Returns the time of last use, if the object may leave memory.
@@ -42,9 +42,9 @@ struct ResidentName {
     key: Rc<str>,
 }
 
-pub(super) struct SweptPortion {
+pub(super) struct SweptChunk {
     pub(super) dropped: usize,
-    /// Whether a further portion may drop more.
+    /// Whether a further chunk may drop more.
     pub(super) has_more: bool,
 }
 
@@ -94,9 +94,9 @@ impl<T: Resident> Residents<T> {
         self.drop_oldest(now, usize::MAX, |len, _| is_full(len)).dropped
     }
 
-    /// Drops a portion of the idle objects, oldest first, while `is_due` holds for the time since their last use.
-    pub(super) fn sweep(&mut self, now: Instant, is_due: impl Fn(Duration) -> bool) -> SweptPortion {
-        self.drop_oldest(now, PORTION_VISITS_MAX, |_, used_at| is_due(now.duration_since(used_at)))
+    /// Drops a chunk of the idle objects, oldest first, while `is_due` holds for the time since their last use.
+    pub(super) fn sweep(&mut self, now: Instant, is_due: impl Fn(Duration) -> bool) -> SweptChunk {
+        self.drop_oldest(now, CHUNK_VISITS_MAX, |_, used_at| is_due(now.duration_since(used_at)))
     }
 
     /// Drops idle objects while `proceeds` holds for the number of objects and the oldest use.
@@ -105,7 +105,7 @@ impl<T: Resident> Residents<T> {
         now: Instant,
         visits_max: usize,
         proceeds: impl Fn(usize, Instant) -> bool,
-    ) -> SweptPortion {
+    ) -> SweptChunk {
         let mut visits = 0;
         let before = self.len();
         let mut dropped = 0;
@@ -133,7 +133,7 @@ impl<T: Resident> Residents<T> {
         for name in busy {
             self.place(name, now);
         }
-        SweptPortion { dropped, has_more }
+        SweptChunk { dropped, has_more }
     }
 
     fn place(&mut self, name: ResidentName, used_at: Instant) {
@@ -216,13 +216,13 @@ mod tests {
     }
 
     #[test]
-    fn sweep_in_portions_keeps_reused_objects() {
+    fn sweep_in_chunks_keeps_reused_objects() {
         let start = Instant::now();
         let mut residents = filled(start, 300);
         let now = start + 400 * SECOND;
         residents.iter().filter(|object| object.number < 200).for_each(|object| object.idle_since.set(Some(now)));
-        let portions = [(); 3].map(|()| residents.sweep(now, |idle| idle >= SECOND));
-        assert_eq!(portions.map(|portion| (portion.dropped, portion.has_more)), [(0, true), (56, true), (44, false)]);
+        let chunks = [(); 3].map(|()| residents.sweep(now, |idle| idle >= SECOND));
+        assert_eq!(chunks.map(|chunk| (chunk.dropped, chunk.has_more)), [(0, true), (56, true), (44, false)]);
         assert_eq!(numbers(&residents).into_iter().max(), Some(199));
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A collection lives as long as a field refers to it. A flow may hold one in a local variable for a while, so the
 //! collections that a flow leaves without a field are removed only when it ends. Large ranges of rows are removed in
-//! portions, through the expiry index.
+//! chunks, through the expiry index.
 
 use std::collections::BTreeSet;
 
@@ -199,7 +199,7 @@ pub(crate) fn sweep(txn: &mut Txn<'_>, range: &EntryRange) -> Result<usize, Read
         txn.put::<Objects>(object, &row);
     }
     if let Some(from) = rest {
-        // The next portion starts after this one, so that it does not scan these tombstones.
+        // The next chunk starts after this one, so that it does not scan these tombstones.
         sweep_later(txn, EntryRange { from, ..range.clone() });
     }
     Ok(keys.len())

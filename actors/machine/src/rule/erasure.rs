@@ -2,7 +2,7 @@
 //!
 //! An erasure takes effect at one point of each partition's log, where it takes a number from the sequence of
 //! incarnations. Invocations with a lower incarnation are erased. Later ones are held until the erasure ends, so they
-//! never see the old data and lose none of their own. [`portion`] removes the rows, driven by the expiry index. A new
+//! never see the old data and lose none of their own. [`chunk`] removes the rows, driven by the expiry index. A new
 //! leader therefore continues without further help.
 //!
 //! A partition that has finished would keep the old data in the result of a transaction. Its transactions therefore
@@ -26,8 +26,8 @@
 //! | a transaction with a later part on the key becomes due | likewise, because its result and its letter stay here |
 //! | a restart or a redrive | refused with 409, because it would copy old data |
 
+pub(crate) mod chunk;
 mod index;
-pub(crate) mod portion;
 pub(crate) mod remains;
 pub(crate) mod results;
 pub(crate) mod spread;
@@ -176,7 +176,7 @@ fn begin(txn: &mut Txn<'_>, erasure: Erasure, spread: Bytes) -> Result<Option<u6
     txn.insert::<Erasures>(&id, &record);
     txn.insert::<ActiveErasures>(&number, &active);
     txn.erasures.set(number, &active);
-    portion::schedule(txn, number, 0);
+    chunk::schedule(txn, number, 0);
     txn.emit(Effect::ErasureBegan { erasure: Box::new(active.erasure) });
     Ok(Some(number))
 }
@@ -197,7 +197,7 @@ pub(crate) fn is_active(txn: &Txn<'_>, target: &Target) -> bool {
 
 /// Returns the latest erasure that `accepts`, of those for which a new invocation of `target` must wait.
 ///
-/// The portions remove results and letters of any age, also by the keys of later parts. The partition of such a key may
+/// The chunks remove results and letters of any age, also by the keys of later parts. The partition of such a key may
 /// have finished already, so a transaction must wait here.
 #[inline]
 fn holding(txn: &Txn<'_>, target: &Target, accepts: impl Fn(&Fence) -> bool) -> Option<Fence> {
@@ -269,7 +269,7 @@ pub(crate) fn withhold_attempts(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// Erases an invocation before the portions reach it. Returns `false` if it stays.
+/// Erases an invocation before the chunks reach it. Returns `false` if it stays.
 pub(crate) fn erase_if_covered(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
     let Some(fence) = covering(txn, row).or_else(|| covering_later_part(txn, row)) else { return Ok(false) };
     if !erase_invocation(txn, id, row)? {

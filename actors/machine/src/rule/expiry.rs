@@ -1,15 +1,15 @@
 //! Runs the due entries of the expiry index, and removes results that an operator purges.
 //!
-//! Some entries continue work that is too large for one command: erasures, the portions of indexes and feeds, and the
+//! Some entries continue work that is too large for one command: erasures, the chunks of indexes and feeds, and the
 //! waking of waiters. Others end the cooling of a permit. The rest remove retained data:
 //!
 //! | data | removed with |
 //! |---|---|
 //! | a result | its journal |
-//! | the result of a workflow's `run` | its journal, and the workflow's promises, state and row; many promises are removed in portions, and the result with the last portion |
+//! | the result of a workflow's `run` | its journal, and the workflow's promises, state and row; many promises are removed in chunks, and the result with the last chunk |
 //! | a journal | nothing; the result stays |
 //! | the state of an object | see [`super::state`] |
-//! | a range of a collection's entries | nothing; the range is removed in portions |
+//! | a range of a collection's entries | nothing; the range is removed in chunks |
 //! | a receipt, the record of an erasure, an erased request or a feed's mark | nothing |
 
 use abide_model::command::Target;
@@ -121,7 +121,7 @@ fn forget(txn: &mut Txn<'_>, key: &ExpiryKey) -> Result<usize, ReadError> {
         Expiry::Entries(range) => collection::sweep(txn, range),
         Expiry::Permit(id, number) => limit::cooled(txn, id, *number).map(|()| 1),
         Expiry::Waiters(first) => waiters::wake_from(txn, *first),
-        Expiry::Erasure { number, .. } => erasure::portion::proceed(txn, *number),
+        Expiry::Erasure { number, .. } => erasure::chunk::proceed(txn, *number),
         Expiry::ErasureRecord(id) => {
             txn.delete::<Erasures>(id);
             Ok(1)

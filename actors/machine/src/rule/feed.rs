@@ -3,10 +3,10 @@
 //! After each command, [`settle`] derives the changed subjects from the command's writes. One rule therefore covers
 //! turns, flows, edits, expiry and deployments.
 //!
-//! A feed that is dropping has exactly one entry in `Expiries`, which drives its next portion.
+//! A feed that is dropping has exactly one entry in `Expiries`, which drives its next chunk.
 
+mod chunk;
 mod follow;
-mod portion;
 mod rows;
 
 use abide_model::effect::Answer;
@@ -35,7 +35,7 @@ struct ActiveFeed {
     row: FeedRow,
     /// Whether the current command has changed `row`.
     is_changed: bool,
-    /// Whether the current command runs a portion.
+    /// Whether the current command runs a chunk.
     is_due: bool,
 }
 
@@ -69,12 +69,12 @@ impl FeedCatalog {
         self.feeds.iter().any(|feed| feed.covers(row_key))
     }
 
-    /// Makes [`settle`] run the next portion of a feed. Returns the number of rows that a portion visits.
+    /// Makes [`settle`] run the next chunk of a feed. Returns the number of rows that a chunk visits.
     pub(crate) fn mark_due(&mut self, service: &str) -> usize {
         if let Ok(position) = self.position(service) {
             self.feeds[position].is_due = true;
         }
-        portion::PORTION_ROWS
+        chunk::CHUNK_ROWS
     }
 
     fn position(&self, service: &str) -> Result<usize, usize> {
@@ -166,7 +166,7 @@ fn with_feed(
     Ok(())
 }
 
-/// Runs the due portions, and updates the feeds from the command's writes.
+/// Runs the due chunks, and updates the feeds from the command's writes.
 pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     if txn.feeds.feeds.is_empty() {
         return Ok(());
@@ -174,7 +174,7 @@ pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     let mut feeds = std::mem::take(&mut txn.feeds.feeds);
     for feed in &mut feeds {
         if std::mem::take(&mut feed.is_due) {
-            portion::run(txn, feed)?;
+            chunk::run(txn, feed)?;
         }
         follow::objects(txn, feed)?;
         follow::entries(txn, feed)?;

@@ -11,9 +11,9 @@
 //! | dropping | refused | nothing | none; a changed object loses its row |
 //!
 //! An index that is building, dropping or walking its claims has exactly one entry in `Expiries`, which drives its next
-//! portion.
+//! chunk.
 
-mod portion;
+mod chunk;
 mod rows;
 pub(crate) mod unique;
 
@@ -26,7 +26,7 @@ use abide_model::table::{IndexDefinitions, Objects, Table as _};
 use abide_model::view::{RawView, ReadError, RowKey, View as _};
 use bytes::Bytes;
 
-pub(crate) use self::portion::pass_erased;
+pub(crate) use self::chunk::pass_erased;
 use super::{refusal, route};
 use crate::txn::Txn;
 
@@ -46,7 +46,7 @@ struct ActiveIndex {
     /// The rows of the service in [`Objects`] are `first_object..objects_end`.
     first_object: RowKey,
     objects_end: RowKey,
-    /// Whether the current command runs a portion.
+    /// Whether the current command runs a chunk.
     is_due: bool,
 }
 
@@ -88,12 +88,12 @@ impl IndexCatalog {
         self.indexes.is_empty()
     }
 
-    /// Makes [`settle`] run the next portion of an index. Returns the number of rows that a portion visits.
+    /// Makes [`settle`] run the next chunk of an index. Returns the number of rows that a chunk visits.
     pub(crate) fn mark_due(&mut self, id: IndexId) -> usize {
         if let Ok(position) = self.position(id) {
             self.indexes[position].is_due = true;
         }
-        portion::PORTION_ROWS
+        chunk::CHUNK_ROWS
     }
 
     /// The list is sorted like the table, so a restarted replica handles the indexes in the same order.
@@ -196,15 +196,15 @@ fn exchange_renames(txn: &mut Txn<'_>, added: &mut IndexDefinitionRow) {
     }
 }
 
-/// Runs the due portions, and updates the indexes from the command's writes.
+/// Runs the due chunks, and updates the indexes from the command's writes.
 pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     if txn.indexes.is_empty() && txn.indexes.ended_reservations.is_empty() {
         return Ok(());
     }
     unique::release_unused(txn)?;
     let mut indexes = std::mem::take(&mut txn.indexes.indexes);
-    // A portion indexes the state from before this command, so the command's changes must follow it.
-    portion::run_due(txn, &mut indexes)?;
+    // A chunk indexes the state from before this command, so the command's changes must follow it.
+    chunk::run_due(txn, &mut indexes)?;
     rows::follow_changes(txn, &indexes)?;
     txn.indexes.indexes = indexes;
     // Recorded and released claims change no object, so the indexes need no second pass.

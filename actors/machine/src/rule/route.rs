@@ -65,7 +65,7 @@ pub(crate) fn take(txn: &mut Txn<'_>, mut message: OutboxMessage) -> Result<(), 
         Some(OutboxBody::Control(it))
             if it.verb() == Verb::Kill
                 && txn.killed_entries >= KILLED_ENTRIES_SOFT_MAX
-                && txn.has_level(level::PORTIONED_KILLS) =>
+                && txn.has_level(level::CHUNKED_KILLS) =>
         {
             send_later(txn, OutboxBody::Control(it))
         }

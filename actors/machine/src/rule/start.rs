@@ -24,7 +24,7 @@ pub(crate) fn start(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow
 
 /// As [`start`], but the caller writes the row.
 pub(crate) fn make_due(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) {
-    let term = if txn.has_level(level::PORTIONED_TAKEOVER) { txn.leader_term() } else { 0 };
+    let term = if txn.has_level(level::CHUNKED_TAKEOVER) { txn.leader_term() } else { 0 };
     let ready = ReadyRow { term, lease: None };
     // Only running invocations already have a ready row. An insert lets the overlay drop a short-lived row.
     if matches!(row.status, Some(Status::Running(_))) {

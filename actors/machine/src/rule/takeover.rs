@@ -1,7 +1,7 @@
 //! Finds the work that the previous leader left: queued turns, running attempts and due schedules.
 //!
-//! From [`level::PORTIONED_TAKEOVER`] on, one command handles a portion of each table. [`Takeovers`] stores the
-//! positions, and each `FireTimers` continues from there. New requests run meanwhile, so later portions skip the work
+//! From [`level::CHUNKED_TAKEOVER`] on, one command handles a chunk of each table. [`Takeovers`] stores the
+//! positions, and each `FireTimers` continues from there. New requests run meanwhile, so later chunks skip the work
 //! that this leader has already begun.
 //!
 //! A new leader also sends the stored messages for other partitions in windows of 256 or 8 MiB, one per
@@ -21,26 +21,26 @@ use bytes::Bytes;
 use super::{lease, mailbox, start};
 use crate::txn::Txn;
 
-/// Maximum rows of one table in a portion.
-const PORTION_ROWS_MAX: usize = 256;
-/// Bytes of inputs after which a portion of mailboxes ends.
-const PORTION_BYTES_SOFT_MAX: usize = 8 << 20;
+/// Maximum rows of one table in a chunk.
+const CHUNK_ROWS_MAX: usize = 256;
+/// Bytes of inputs after which a chunk of mailboxes ends.
+const CHUNK_BYTES_SOFT_MAX: usize = 8 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Portion {
-    /// All rows, as builds before [`level::PORTIONED_TAKEOVER`] apply a leader's start.
+enum Chunk {
+    /// All rows, as builds before [`level::CHUNKED_TAKEOVER`] apply a leader's start.
     Whole,
     First,
     Later,
 }
 
-impl Portion {
+impl Chunk {
     fn is_full(self, rows: usize, bytes: usize) -> bool {
-        self != Self::Whole && (rows >= PORTION_ROWS_MAX || bytes >= PORTION_BYTES_SOFT_MAX)
+        self != Self::Whole && (rows >= CHUNK_ROWS_MAX || bytes >= CHUNK_BYTES_SOFT_MAX)
     }
 }
 
-/// Handles the first portion for a new leader. It replaces the unfinished takeover of an earlier one.
+/// Handles the first chunk for a new leader. It replaces the unfinished takeover of an earlier one.
 pub(crate) fn begin(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     let earlier = txn.get::<Takeovers>(&())?;
     if earlier.is_some() {
@@ -54,15 +54,15 @@ pub(crate) fn begin(txn: &mut Txn<'_>) -> Result<(), ReadError> {
         ready: position(&Ready::whole().0),
         schedules: position(&Schedules::whole().0),
     };
-    advance(txn, positions, if txn.has_level(level::PORTIONED_TAKEOVER) { Portion::First } else { Portion::Whole })
+    advance(txn, positions, if txn.has_level(level::CHUNKED_TAKEOVER) { Chunk::First } else { Chunk::Whole })
 }
 
-/// Handles the next portion, if there is one. Call this before the command writes, because the scans do not see its
+/// Handles the next chunk, if there is one. Call this before the command writes, because the scans do not see its
 /// writes.
 pub(crate) fn proceed(txn: &mut Txn<'_>) -> Result<(), ReadError> {
-    let Some(positions) = txn.get::<Takeovers>(&())?.filter(TakeoverRow::has_portions) else { return Ok(()) };
+    let Some(positions) = txn.get::<Takeovers>(&())?.filter(TakeoverRow::has_chunks) else { return Ok(()) };
     txn.delete::<Takeovers>(&());
-    advance(txn, positions, Portion::Later)
+    advance(txn, positions, Chunk::Later)
 }
 
 pub(crate) fn is_leaving(txn: &Txn<'_>) -> Result<bool, ReadError> {
@@ -85,25 +85,25 @@ fn position(key: &RowKey) -> Option<Bytes> {
     Some(Bytes::copy_from_slice(key))
 }
 
-fn advance(txn: &mut Txn<'_>, from: TakeoverRow, portion: Portion) -> Result<(), ReadError> {
+fn advance(txn: &mut Txn<'_>, from: TakeoverRow, chunk: Chunk) -> Result<(), ReadError> {
     let mut next = TakeoverRow { is_leaving: from.is_leaving, ..TakeoverRow::default() };
     if let Some(from) = from.mailboxes {
-        next.mailboxes = offer_turns::<Mailboxes>(txn, &from, portion)?;
+        next.mailboxes = offer_turns::<Mailboxes>(txn, &from, chunk)?;
     }
     if let Some(from) = from.lanes {
-        next.lanes = offer_turns::<Lanes>(txn, &from, portion)?;
+        next.lanes = offer_turns::<Lanes>(txn, &from, chunk)?;
     }
     if let Some(position) = from.ready {
-        next.ready = restart_attempts(txn, &position, portion, from.is_planned)?;
+        next.ready = restart_attempts(txn, &position, chunk, from.is_planned)?;
         next.is_planned = from.is_planned && next.ready.is_some();
     }
     if let Some(from) = from.schedules {
-        next.schedules = report_schedules(txn, &from, portion)?;
+        next.schedules = report_schedules(txn, &from, chunk)?;
     }
     if next != TakeoverRow::default() {
         txn.put::<Takeovers>(&(), &next);
     }
-    if next.has_portions() {
+    if next.has_chunks() {
         txn.emit(Effect::TimerSet { due: txn.now() });
     }
     Ok(())
@@ -138,14 +138,14 @@ impl SlotTable for Lanes {
 }
 
 /// Offers each turn that holds its key to the host, which loads the rest of the mailbox. Returns the position of the
-/// next portion.
-fn offer_turns<T: SlotTable>(txn: &mut Txn<'_>, from: &[u8], portion: Portion) -> Result<Option<Bytes>, ReadError> {
+/// next chunk.
+fn offer_turns<T: SlotTable>(txn: &mut Txn<'_>, from: &[u8], chunk: Chunk) -> Result<Option<Bytes>, ReadError> {
     let mut from = RowKey::from(from);
     let mut rows = 0;
     let mut bytes = 0;
     // Mailboxes can be very long, so each scan reads one slot and skips to the next lane.
     while let Some((key, slot)) = txn.view_before().first::<T>(&from, &T::whole().1)? {
-        if portion.is_full(rows, bytes) {
+        if chunk.is_full(rows, bytes) {
             return Ok(position(&from));
         }
         rows += 1;
@@ -163,32 +163,32 @@ fn offer_turns<T: SlotTable>(txn: &mut Txn<'_>, from: &[u8], portion: Portion) -
         if is_turn && matches!(row.status, Some(Status::Queued(_))) {
             let work = start::work(txn, id, &row)?;
             bytes += work.input.len();
-            txn.emit(match portion {
-                Portion::Whole | Portion::First => Effect::Enqueued { object, work },
-                Portion::Later => Effect::StillQueued { object, work },
+            txn.emit(match chunk {
+                Chunk::Whole | Chunk::First => Effect::Enqueued { object, work },
+                Chunk::Later => Effect::StillQueued { object, work },
             });
         }
     }
     Ok(None)
 }
 
-/// Starts the attempts of earlier leaders again. Returns the position of the next portion.
+/// Starts the attempts of earlier leaders again. Returns the position of the next chunk.
 fn restart_attempts(
     txn: &mut Txn<'_>,
     from: &[u8],
-    portion: Portion,
+    chunk: Chunk,
     is_planned: bool,
 ) -> Result<Option<Bytes>, ReadError> {
     let mut stale = Vec::new();
     let mut rows = 0;
     let mut next = None;
     txn.visit_before::<Ready>(from, &Ready::whole().1, |id, ready| {
-        if portion.is_full(rows, 0) {
+        if chunk.is_full(rows, 0) {
             next = position(&Ready::encode_key(&id));
             return false;
         }
         rows += 1;
-        if portion != Portion::Later || ready.term != txn.leader_term() {
+        if chunk != Chunk::Later || ready.term != txn.leader_term() {
             stale.push((id, ready));
         }
         true
@@ -203,13 +203,13 @@ fn restart_attempts(
 }
 
 /// Reports the schedules that wait for their runs. A repeated report is harmless. Returns the position of the next
-/// portion.
-fn report_schedules(txn: &mut Txn<'_>, from: &[u8], portion: Portion) -> Result<Option<Bytes>, ReadError> {
+/// chunk.
+fn report_schedules(txn: &mut Txn<'_>, from: &[u8], chunk: Chunk) -> Result<Option<Bytes>, ReadError> {
     let mut due = Vec::new();
     let mut rows = 0;
     let mut next = None;
     txn.visit_before::<Schedules>(from, &Schedules::whole().1, |schedule, row| {
-        if portion.is_full(rows, 0) {
+        if chunk.is_full(rows, 0) {
             next = position(&Schedules::encode_key(&schedule));
             return false;
         }

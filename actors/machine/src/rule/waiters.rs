@@ -21,10 +21,10 @@ use crate::txn::Txn;
 const READ_ROWS_MAX: usize = 1_024;
 /// Maximum flows that one command wakes.
 const WOKEN_MAX: usize = 128;
-/// The pause between two portions, in ms. It leaves the handlers time for other work.
+/// The pause between two chunks, in ms. It leaves the handlers time for other work.
 const PAUSE_MS: u64 = 100;
 
-/// Wakes the first portion.
+/// Wakes the first chunk.
 pub(crate) fn wake_all(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     let has_any = |status| {
         let (from, to) = Group::listed(status, None, None);
@@ -38,7 +38,7 @@ pub(crate) fn wake_all(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// Wakes the portion that starts at `first`. Returns the number of rows read.
+/// Wakes the chunk that starts at `first`. Returns the number of rows read.
 pub(crate) fn wake_from(txn: &mut Txn<'_>, first: InvocationId) -> Result<usize, ReadError> {
     wake(txn, &Invocations::encode_key(&first))
 }

@@ -17,7 +17,7 @@ const ERASED: u32 = 2;
 /// A partition without a part.
 const OTHER: u32 = 3;
 const ROUTES: [&[u32]; 2] = [&[FIRST, ERASED], &[FIRST, MIDDLE, ERASED]];
-/// Enough rounds for all portions and parts.
+/// Enough rounds for all chunks and parts.
 const ROUNDS: usize = 12;
 const SECRET: &str = "\"secret\"";
 /// The unique half of the id of each part.
@@ -57,9 +57,9 @@ enum Starter {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Arrival {
-    /// The transaction is queued when its first partition begins the erasure, and runs before the first portion.
+    /// The transaction is queued when its first partition begins the erasure, and runs before the first chunk.
     BeforeErasure,
-    AfterPortions,
+    AfterChunks,
 }
 
 struct SlowNetwork(Vec<World>);
@@ -137,7 +137,7 @@ fn assert_result_is_clean(origin: u32, starter: Starter, keys: &KeySelection, ar
         }
         network.erase(origin, starter, keys.clone());
         network.deliver(origin, FIRST);
-        if arrival == Arrival::AfterPortions {
+        if arrival == Arrival::AfterChunks {
             network.work(|_, _| false);
             network.of(FIRST).apply(invoked(transaction(route)));
         }
@@ -151,7 +151,7 @@ fn assert_result_is_clean(origin: u32, starter: Starter, keys: &KeySelection, ar
         }
         let result = network.of(FIRST).rows.row::<Completions>(&id_in(FIRST, PART)).and_then(|row| row.outcome);
         assert!(!format!("{result:?}").contains("secret"), "{route:?}: {result:?}");
-        assert_eq!(result.is_some_and(|it| !it.is_failure()), arrival == Arrival::AfterPortions, "{route:?}");
+        assert_eq!(result.is_some_and(|it| !it.is_failure()), arrival == Arrival::AfterChunks, "{route:?}");
     }
 }
 
@@ -165,23 +165,23 @@ fn erased_prefix() -> KeySelection {
 
 #[test]
 fn transaction_in_the_gap_of_an_operators_prefix_keeps_no_erased_data() {
-    assert_result_is_clean(OTHER, Starter::Operator, &erased_prefix(), Arrival::AfterPortions);
+    assert_result_is_clean(OTHER, Starter::Operator, &erased_prefix(), Arrival::AfterChunks);
 }
 
 /// The engine sends the command for one key to that key's partition.
 #[test]
 fn transaction_in_the_gap_of_an_operators_key_keeps_no_erased_data() {
-    assert_result_is_clean(ERASED, Starter::Operator, &erased_key(), Arrival::AfterPortions);
+    assert_result_is_clean(ERASED, Starter::Operator, &erased_key(), Arrival::AfterChunks);
 }
 
 #[test]
 fn transaction_in_the_gap_of_a_handlers_prefix_keeps_no_erased_data() {
-    assert_result_is_clean(OTHER, Starter::Handler, &erased_prefix(), Arrival::AfterPortions);
+    assert_result_is_clean(OTHER, Starter::Handler, &erased_prefix(), Arrival::AfterChunks);
 }
 
 #[test]
 fn transaction_in_the_gap_of_a_handlers_key_keeps_no_erased_data() {
-    assert_result_is_clean(OTHER, Starter::Handler, &erased_key(), Arrival::AfterPortions);
+    assert_result_is_clean(OTHER, Starter::Handler, &erased_key(), Arrival::AfterChunks);
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn echo_after_the_expiry_of_the_record_erases_no_new_data() {
 }
 
 #[test]
-fn queued_transaction_that_runs_before_the_first_portion_is_erased() {
+fn queued_transaction_that_runs_before_the_first_chunk_is_erased() {
     for starter in [Starter::Handler, Starter::Operator] {
         assert_result_is_clean(OTHER, starter, &erased_prefix(), Arrival::BeforeErasure);
     }

@@ -99,7 +99,7 @@ fn mailbox_is_indexed_while_half_full() {
 }
 
 #[test]
-fn flood_of_letters_stays_for_its_retention_and_expires_in_portions() {
+fn flood_of_letters_stays_for_its_retention_and_expires_in_chunks() {
     let mut world = World::of(0, 2);
     let flood = LETTERS_MAX + 20;
     world.at(1_000).apply(delivery(1, (0..flood).map(|n| invalid(n, Bytes::new()))));

@@ -1,4 +1,4 @@
-//! The rows that let a new leader take over a backlog in portions.
+//! The rows that let a new leader take over a backlog in chunks.
 
 use bytes::Bytes;
 use prost::Message;
@@ -8,7 +8,7 @@ use crate::handover::LeaseRow;
 /// An attempt that is due or running.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ReadyRow {
-    /// The term of the leader that started it. 0 before [`crate::level::PORTIONED_TAKEOVER`].
+    /// The term of the leader that started it. 0 before [`crate::level::CHUNKED_TAKEOVER`].
     #[prost(uint64, tag = "1")]
     pub term: u64,
     /// Present while the attempt is kept. Since [`crate::level::HANDOVERS`].
@@ -16,7 +16,7 @@ pub struct ReadyRow {
     pub lease: Option<Box<LeaseRow>>,
 }
 
-/// The encoded keys at which the next portion begins. A table that is done has none.
+/// The encoded keys at which the next chunk begins. A table that is done has none.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct TakeoverRow {
     #[prost(bytes = "bytes", optional, tag = "1")]
@@ -37,7 +37,7 @@ pub struct TakeoverRow {
 
 impl TakeoverRow {
     #[must_use]
-    pub fn has_portions(&self) -> bool {
+    pub fn has_chunks(&self) -> bool {
         self.mailboxes.is_some() || self.lanes.is_some() || self.ready.is_some() || self.schedules.is_some()
     }
 }

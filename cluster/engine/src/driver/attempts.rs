@@ -236,7 +236,7 @@ impl Attempts {
         self.offers.is_due(host)
     }
 
-    /// Offers one portion of the queued turns that a hold or an abandoned thread has left.
+    /// Offers one chunk of the queued turns that a hold or an abandoned thread has left.
     pub(super) fn offer_turns(&mut self, replicas: &Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
         self.offers.advance(replicas, host)
     }

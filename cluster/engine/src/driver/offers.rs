@@ -1,7 +1,7 @@
 //! Offers queued turns to the handler threads again, after a hold has ended or a thread was replaced.
 //!
 //! Handler threads forget the objects whose turns cannot run, so a long pause takes no memory. This scans the mailboxes
-//! in portions to find them.
+//! in chunks to find them.
 
 use std::collections::VecDeque;
 
@@ -17,10 +17,10 @@ use super::index::DriverIndex;
 use super::load;
 use super::replicas::Replicas;
 
-/// Mailboxes in one portion.
-const PORTION_ROWS_MAX: usize = 256;
-/// Bytes of arguments after which a portion ends.
-const PORTION_BYTES_SOFT_MAX: usize = 8 << 20;
+/// Mailboxes in one chunk.
+const CHUNK_ROWS_MAX: usize = 256;
+/// Bytes of arguments after which a chunk ends.
+const CHUNK_BYTES_SOFT_MAX: usize = 8 << 20;
 /// Backlog of the handler threads from which the scans advance only once per tick.
 const BACKLOG_MAX: usize = 8_192;
 
@@ -70,7 +70,7 @@ impl Offers {
         let Some(mut scan) = self.scans.pop_front().filter(|scan| replicas.leads(scan.partition)) else {
             return Ok(());
         };
-        let has_more = check_read(scan.partition, scan.offer_portion(replicas.view(scan.partition), host))?;
+        let has_more = check_read(scan.partition, scan.offer_chunk(replicas.view(scan.partition), host))?;
         if has_more {
             self.scans.push_back(scan);
         } else if scan.repeats {
@@ -106,16 +106,16 @@ impl Offers {
 
 impl MailboxScan {
     /// Returns whether mailboxes may remain.
-    fn offer_portion(&mut self, view: &dyn RawView, host: &mut HostQueue) -> Result<bool, ReadError> {
+    fn offer_chunk(&mut self, view: &dyn RawView, host: &mut HostQueue) -> Result<bool, ReadError> {
         let mut bytes = 0;
-        for _ in 0..PORTION_ROWS_MAX {
+        for _ in 0..CHUNK_ROWS_MAX {
             let Some(FirstSlot { object, position, slot }) = self.next(view)? else { return Ok(false) };
             if let Some(mut work) = load::due_turn(view, &object, position, &slot)? {
                 // The object's load reads the argument again.
                 bytes += std::mem::take(&mut work.input).len();
                 host.push_for(object, |object| HostEvent::StillQueued { object, work });
             }
-            if bytes >= PORTION_BYTES_SOFT_MAX {
+            if bytes >= CHUNK_BYTES_SOFT_MAX {
                 break;
             }
         }

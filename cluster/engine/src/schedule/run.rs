@@ -23,10 +23,10 @@ use crate::request::{EngineError, Retention};
 
 /// Headers that carry each run's schedule name and due time.
 pub(super) const PLATFORM_HEADERS: [&str; 2] = ["x-abide-schedule", "x-abide-scheduled-at"];
-/// Longest wait of a catch-up for its previous portion, in ms. Runs that never end must not stop the schedule.
-const PORTION_WAIT_MS_MAX: u64 = 30_000;
+/// Longest wait of a catch-up for its previous chunk, in ms. Runs that never end must not stop the schedule.
+const CHUNK_WAIT_MS_MAX: u64 = 30_000;
 /// A catch-up that always waits still gains on the shortest period.
-const _: () = assert!(PORTION_WAIT_MS_MAX < limits::SCHEDULE_CATCH_UP_MAX as u64 * limits::SCHEDULE_PERIOD_MS_MIN);
+const _: () = assert!(CHUNK_WAIT_MS_MAX < limits::SCHEDULE_CATCH_UP_MAX as u64 * limits::SCHEDULE_PERIOD_MS_MIN);
 
 pub(crate) struct Runner {
     registry: Registry,
@@ -104,7 +104,7 @@ impl Runner {
                 let plan = plan_with_offset(&spec, due, row.zone_offset, now, definition.catch_up());
                 let is_late = plan.runs.len() > 1 || has_missed(row, now);
                 if features >= level::QUEUED_RUNS.into() && is_late && is_serial(row) && has_room(row) {
-                    queue_portion(&spec, row, now)
+                    queue_chunk(&spec, row, now)
                 } else {
                     self.build_runs(&definition, due, now, &plan)
                 }
@@ -127,12 +127,12 @@ impl Runner {
         is_serial(row) && has_missed(row, now) && !has_room(row)
     }
 
-    /// Returns whether a catch-up must wait for its previous portion. A long downtime would otherwise flood the target.
-    pub(crate) fn awaits_portion(row: &ScheduleRow, now: Millis) -> bool {
+    /// Returns whether a catch-up must wait for its previous chunk. A long downtime would otherwise flood the target.
+    pub(crate) fn awaits_chunk(row: &ScheduleRow, now: Millis) -> bool {
         row.definition.as_ref().is_some_and(|it| it.catch_up() == CatchUp::All)
             && has_missed(row, now)
             && row.active.len() > limits::SCHEDULE_ACTIVE_MAX / 2
-            && now < Millis(row.last_run_at).plus(PORTION_WAIT_MS_MAX)
+            && now < Millis(row.last_run_at).plus(CHUNK_WAIT_MS_MAX)
     }
 
     /// Builds the command that starts the next queued run, if one may start.
@@ -173,9 +173,9 @@ fn has_room(row: &ScheduleRow) -> bool {
     row.queued.len() + limits::SCHEDULE_CATCH_UP_MAX <= limits::SCHEDULE_QUEUED_MAX
 }
 
-/// Queues the oldest missed times. The last portion skips the times since the downtime, because they have overlapped
+/// Queues the oldest missed times. The last chunk skips the times since the downtime, because they have overlapped
 /// queued runs. Runs that take longer than the period would otherwise never catch up.
-fn queue_portion(spec: &Spec, row: &ScheduleRow, now: Millis) -> ScheduleFire {
+fn queue_chunk(spec: &Spec, row: &ScheduleRow, now: Millis) -> ScheduleFire {
     let due = Millis(row.due);
     let until = row.missed_until.map_or(now, Millis).min(now);
     let mut plan = plan_with_offset(spec, due, row.zone_offset, until, CatchUp::All);

@@ -1,4 +1,4 @@
-//! Syncs the output of a merge in small portions.
+//! Syncs the output of a merge in small chunks.
 //!
 //! fjall syncs a table only when it is complete, and a sync of the log then waits for the disk to write all of it.
 //! fjall also blocks all reads of the store while it syncs the last table of a merge.
@@ -9,7 +9,7 @@ use std::io;
 use std::path::PathBuf;
 
 /// Merged bytes between two syncs. A disk of 125 MB/s writes them in 17 ms.
-const PORTION_BYTES: usize = 2 << 20;
+const CHUNK_BYTES: usize = 2 << 20;
 /// Number of tables to check. fjall does not name the table of a merge, and other workers may have begun newer ones.
 const NEWEST_TABLES: usize = 6;
 
@@ -25,10 +25,10 @@ impl Writeback {
         Self { tables, unsynced_bytes: 0, synced: BTreeMap::new() }
     }
 
-    /// Counts a merged row, and syncs the growing tables after each portion.
+    /// Counts a merged row, and syncs the growing tables after each chunk.
     pub(super) fn advance(&mut self, bytes: usize) -> io::Result<()> {
         self.unsynced_bytes += bytes;
-        if self.unsynced_bytes < PORTION_BYTES {
+        if self.unsynced_bytes < CHUNK_BYTES {
             return Ok(());
         }
         self.unsynced_bytes = 0;
@@ -53,13 +53,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writeback_after_a_portion_syncs_the_newest_tables() {
+    fn writeback_after_a_chunk_syncs_the_newest_tables() {
         let folder = tempfile::tempdir().unwrap();
         for id in 1..=12 {
             fs::write(folder.path().join(id.to_string()), "rows").unwrap();
         }
         let mut writeback = Writeback::new(folder.path().into());
-        writeback.advance(PORTION_BYTES - 1).unwrap();
+        writeback.advance(CHUNK_BYTES - 1).unwrap();
         assert!(writeback.synced.is_empty());
         writeback.advance(1).unwrap();
         assert_eq!(writeback.synced, (7..=12).map(|id| (id, 4)).collect());

@@ -51,7 +51,7 @@ pub(super) async fn stage(
     let load = load(collection_id(&collection)?, staged.as_deref(), &entries)?;
     let staged = load.id.to_string();
     let (edit, step) = condition(&version)?;
-    let step = RestoreStep { is_portion: true, collections: vec![load], ..step };
+    let step = RestoreStep { is_chunk: true, collections: vec![load], ..step };
     let (id, pending) = engine.restore_state(super::object(&engine, named.service, named.key)?, &edit, step)?;
     let applied = super::is_applied(pending).await?;
     let status = if applied { StatusCode::OK } else { StatusCode::ACCEPTED };

@@ -4,7 +4,7 @@ use abide_api::{RawEntry, RestorePortion, StateRestore, Time};
 use abide_engine::shutdown::Stop;
 use abide_model::collection::{EntryChange, EntryRow};
 use abide_model::id::ObjectId;
-use abide_model::image::{EntryPortion, StateImage};
+use abide_model::image::{EntryChunk, StateImage};
 use abide_model::index::claim::taken_field;
 use abide_model::table::{Entries, FieldsPlace, ObjectRow, Objects};
 use abide_model::testing::MemoryView;
@@ -132,13 +132,12 @@ async fn large_object_returns_exactly_across_a_restart() {
 
     let version = digest(&api, "version").await;
     let mut restore = StateRestore::new("ada".into(), version.clone(), Time(Millis(1_000)), &image);
-    restore.collections[0].entries =
-        raw(&EntryPortion::read(&view, &ada(), &image.collections[0], &[]).unwrap().entries);
+    restore.collections[0].entries = raw(&EntryChunk::read(&view, &ada(), &image.collections[0], &[]).unwrap().entries);
     restore.collections[0].rows = 2;
     let orders = &mut restore.collections[1];
     let mut next = Some(Bytes::new());
     while let Some(from) = next {
-        let portion = EntryPortion::read(&view, &ada(), &image.collections[1], &from).unwrap();
+        let portion = EntryChunk::read(&view, &ada(), &image.collections[1], &from).unwrap();
         let body = RestorePortion {
             key: "ada".into(),
             version: version.clone(),

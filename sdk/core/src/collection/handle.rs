@@ -186,7 +186,7 @@ impl CollectionHandle {
     /// Returns a copy for the trial of a save, if the collection has changes.
     pub(crate) fn copy_if_due(&self) -> Option<Self> {
         let state = Some(self.lock()).filter(|state| state.is_due())?;
-        Some(Self(Arc::new(Mutex::new(CollectionState { conversion: Conversion::Portion, ..state.clone() }))))
+        Some(Self(Arc::new(Mutex::new(CollectionState { conversion: Conversion::Chunk, ..state.clone() }))))
     }
 
     pub(crate) fn is(&self, other: &Self) -> bool {
@@ -497,7 +497,7 @@ impl CollectionState {
         };
         let mut unbounded = usize::MAX;
         let budget = if self.conversion == Conversion::Whole { &mut unbounded } else { budget };
-        let rows = inline.take_portion(&mut self.pending, budget);
+        let rows = inline.take_chunk(&mut self.pending, budget);
         if !self.pending.is_empty() {
             let rest = if self.is_log { inline::write_runs(&self.pending) } else { inline::write_map(&self.pending) };
             let text = "a key of a plain map does not serialize as a string, number or boolean";
@@ -540,7 +540,7 @@ pub(crate) fn take_changes(
         return Err(Failure::coded(413, TOO_LARGE, text));
     }
     let mut changes = Vec::new();
-    let mut budget = inline::portion_bytes(inline_bytes);
+    let mut budget = inline::chunk_bytes(inline_bytes);
     for mut state in collections.iter().map(CollectionHandle::lock).filter(|state| state.is_due()) {
         let (Some(field), Some(head)) = (state.field.clone(), state.head) else {
             return Err(Failure::coded(500, STATE_MISMATCH, "a changed collection is not a field of the object"));

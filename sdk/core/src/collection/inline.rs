@@ -1,7 +1,7 @@
 //! The entries that the field of a collection holds itself.
 //!
 //! A field that was stored as a plain map or list holds all its entries. Each save that changes the collection moves a
-//! portion of them to rows, and stores the rest beside the collection's id. An entry that exceeds the limits of a row
+//! chunk of them to rows, and stores the rest beside the collection's id. An entry that exceeds the limits of a row
 //! stays there until it is removed or shrinks. The field and the rows change in one commit, so every entry is in
 //! exactly one of the two places.
 //!
@@ -20,8 +20,8 @@ use super::key;
 
 /// Bounds of the bytes that one commit moves to rows. Replay repeats the choice, so journals depend on these three
 /// numbers.
-const PORTION_BYTES_MAX: usize = 8 << 20;
-const PORTION_BYTES_MIN: usize = 256 << 10;
+const CHUNK_BYTES_MAX: usize = 8 << 20;
+const CHUNK_BYTES_MIN: usize = 256 << 10;
 /// Bytes that a command needs for an entry beside its key and value, at most.
 const ENTRY_OVERHEAD_BYTES: usize = 12;
 
@@ -33,8 +33,8 @@ pub(super) type PendingEntries = BTreeMap<Bytes, Option<Bytes>>;
 pub(crate) enum Conversion {
     /// Moves as many entries as fit in the commit.
     #[default]
-    Portion,
-    /// Moves all entries, as the journal did. Builds before feature level 13 had no portions.
+    Chunk,
+    /// Moves all entries, as the journal did. Builds before feature level 13 had no chunks.
     Whole,
     /// Saves a plain map or list, as the journal did. Its flow began while the field had a plain type.
     Plain,
@@ -59,7 +59,7 @@ impl InlineEntries {
     }
 
     /// Removes the changed entries and up to about `budget` bytes of the others from `pending`, and returns them.
-    pub(super) fn take_portion(&self, pending: &mut PendingEntries, budget: &mut usize) -> PendingEntries {
+    pub(super) fn take_chunk(&self, pending: &mut PendingEntries, budget: &mut usize) -> PendingEntries {
         // An oversized entry never had a row to remove.
         pending.retain(|key, value| value.is_some() || !self.oversized.contains(key));
         let mut moves = |key: &Bytes, value: &Option<Bytes>| {
@@ -73,10 +73,10 @@ impl InlineEntries {
             *budget = budget.saturating_sub(key.len() + value.as_ref().map_or(0, Bytes::len) + ENTRY_OVERHEAD_BYTES);
             has_room
         };
-        let (portion, rest): (Vec<_>, Vec<_>) =
+        let (chunk, rest): (Vec<_>, Vec<_>) =
             std::mem::take(pending).into_iter().partition(|(key, value)| moves(key, value));
         *pending = rest.into_iter().collect();
-        portion.into_iter().collect()
+        chunk.into_iter().collect()
     }
 }
 
@@ -85,10 +85,10 @@ fn is_oversized(key: &[u8], value: Option<&Bytes>) -> bool {
 }
 
 /// Returns the bytes that a commit may move out of fields of `field_bytes` together.
-pub(super) fn portion_bytes(field_bytes: usize) -> usize {
+pub(super) fn chunk_bytes(field_bytes: usize) -> usize {
     // A flow journals the old field beside the new one. It never could change a field of more than half the limit.
     let copies = if 2 * field_bytes <= STATE_VALUE_BYTES_MAX { 2 } else { 1 };
-    STATE_VALUE_BYTES_MAX.saturating_sub(copies * field_bytes).clamp(PORTION_BYTES_MIN, PORTION_BYTES_MAX)
+    STATE_VALUE_BYTES_MAX.saturating_sub(copies * field_bytes).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX)
 }
 
 /// Returns the text of the inline entries in a field that refers to a collection.
@@ -206,25 +206,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn portion_of_tiny_entries_fits_in_a_turn_beside_the_largest_field() {
+    fn chunk_of_tiny_entries_fits_in_a_turn_beside_the_largest_field() {
         let value = RawValue::from_string("0".to_owned()).unwrap();
         let mut pending: PendingEntries = (0..20_000).map(|index| log_entry((index, &value))).collect();
         let inline = InlineEntries::new(String::new(), &pending);
-        let portion = inline.take_portion(&mut pending, &mut portion_bytes(STATE_VALUE_BYTES_MAX));
+        let chunk = inline.take_chunk(&mut pending, &mut chunk_bytes(STATE_VALUE_BYTES_MAX));
         assert!(!pending.is_empty());
-        assert_eq!(portion.len() + pending.len(), 20_000);
+        assert_eq!(chunk.len() + pending.len(), 20_000);
         assert_eq!(read_runs(&write_runs(&pending).unwrap()).unwrap(), pending);
 
-        let entries = portion.into_iter().map(|(key, value)| EntryChange { key, value }).collect();
+        let entries = chunk.into_iter().map(|(key, value)| EntryChange { key, value }).collect();
         let changes = vec![CollectionChange { entries, ..CollectionChange::default() }];
         let bytes = RawMessage::new(Code::WRITE_ENTRIES, &WriteEntries { changes }).payload.len();
-        assert!(bytes <= PORTION_BYTES_MIN && bytes + STATE_VALUE_BYTES_MAX < TURN_BYTES_MAX, "{bytes}");
+        assert!(bytes <= CHUNK_BYTES_MIN && bytes + STATE_VALUE_BYTES_MAX < TURN_BYTES_MAX, "{bytes}");
     }
 
     #[test]
-    fn portion_fits_in_a_flow_beside_the_old_and_the_new_field() {
+    fn chunk_fits_in_a_flow_beside_the_old_and_the_new_field() {
         for field in (1..=16).map(|mebibytes| mebibytes << 20) {
-            assert!(2 * field + portion_bytes(field) < TURN_BYTES_MAX, "{field}");
+            assert!(2 * field + chunk_bytes(field) < TURN_BYTES_MAX, "{field}");
         }
     }
 }

@@ -15,23 +15,23 @@ use super::{Log, Map, key};
 use crate::redact::with_values;
 
 /// Maximum entries that one call reads. Each can cause two changes.
-const PORTION_ENTRIES_MAX: usize = 1_000;
-/// A portion ends after the entry that reaches this size, in bytes.
-const PORTION_BYTES_SOFT_MAX: usize = 2 << 20;
+const CHUNK_ENTRIES_MAX: usize = 1_000;
+/// A chunk ends after the entry that reaches this size, in bytes.
+const CHUNK_BYTES_SOFT_MAX: usize = 2 << 20;
 
 /// The entries that one call migrates.
-struct Portion {
+struct Chunk {
     entries: Vec<(Bytes, Bytes)>,
-    /// The key at which the next portion starts.
+    /// The key at which the next chunk starts.
     next: Option<Bytes>,
 }
 
-impl Portion {
+impl Chunk {
     fn read(cursor: EntryCursor<'_>) -> Self {
         let mut entries = Vec::new();
         let mut bytes = 0;
         for (key, value) in cursor {
-            if entries.len() == PORTION_ENTRIES_MAX || bytes >= PORTION_BYTES_SOFT_MAX {
+            if entries.len() == CHUNK_ENTRIES_MAX || bytes >= CHUNK_BYTES_SOFT_MAX {
                 return Self { entries, next: Some(key) };
             }
             bytes += key.len() + value.len();
@@ -92,9 +92,9 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     ) -> Option<String> {
         let position = |json: String| key::from_json(&json).unwrap_or_else(|reason| panic!("`from`: {reason}"));
         let from = from.map(position).unwrap_or_default();
-        let portion = Portion::read(EntryCursor::new(&self.handle, from, Bytes::from_static(KEY_END)));
+        let chunk = Chunk::read(EntryCursor::new(&self.handle, from, Bytes::from_static(KEY_END)));
         let mut has_rekeyed = false;
-        for (old_key, old_value) in portion.entries {
+        for (old_key, old_value) in chunk.entries {
             if check_key::<K>(&old_key) == EntryFit::Fits && fits::<V>(&old_value) {
                 if let Some(value) = with_random_defaults::<V>(&old_value) {
                     self.handle.lock().write(old_key, Some(&old_value), Some(value));
@@ -119,11 +119,11 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         }
         let mut state = self.handle.lock();
         let head = state.head();
-        let is_rekeying = portion.next.is_some() && (has_rekeyed || head.is_rekeying());
+        let is_rekeying = chunk.next.is_some() && (has_rekeyed || head.is_rekeying());
         if is_rekeying != head.is_rekeying() {
             state.set_head(CollectionHead { closed: is_rekeying, ..head });
         }
-        key::to_json(&portion.next?)
+        key::to_json(&chunk.next?)
     }
 }
 
@@ -137,8 +137,8 @@ impl<T: Serialize + DeserializeOwned> Log<T> {
     /// Panics if an entry fits neither `T` nor `Old`.
     #[must_use = "the migration is incomplete until it returns `None`"]
     pub fn migrate<Old: DeserializeOwned>(&mut self, from: u64, mut convert: impl FnMut(Old) -> T) -> Option<u64> {
-        let portion = Portion::read(self.cursor(from, u64::MAX));
-        for (key, old) in portion.entries {
+        let chunk = Chunk::read(self.cursor(from, u64::MAX));
+        for (key, old) in chunk.entries {
             let value = match fits::<T>(&old) {
                 true => with_random_defaults::<T>(&old),
                 false => Some(self.handle.encode(&convert(decode(&old)))?),
@@ -147,6 +147,6 @@ impl<T: Serialize + DeserializeOwned> Log<T> {
                 self.handle.lock().write(key, Some(&old), value);
             }
         }
-        portion.next?.last_chunk().copied().map(u64::from_be_bytes)
+        chunk.next?.last_chunk().copied().map(u64::from_be_bytes)
     }
 }

@@ -477,7 +477,7 @@ async fn repair_under_concurrent_writes_restores_only_its_plan_once() {
     let program = program("members");
     let node = start(&program).await;
     let cli = cli(&program, &node);
-    // The large map needs portions.
+    // The large map needs chunks.
     for (key, orders) in [("a", 2), ("b", 2_500), ("busy", 1), ("later", 1)] {
         call(&node, &format!("/Member/{key}/join"), json!([format!("{key}@x"), orders])).await;
     }

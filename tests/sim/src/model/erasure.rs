@@ -25,7 +25,7 @@ pub(super) struct ErasuresModel {
 #[derive(Debug)]
 struct ErasureModel {
     object: ObjectId,
-    /// The stage at which the next portion starts.
+    /// The stage at which the next chunk starts.
     stage: ErasureStage,
     due: u64,
     step: u64,
@@ -46,7 +46,7 @@ enum ErasureStage {
     Release,
 }
 
-/// The rows that a due portion finds. A command reads them before any of its own changes.
+/// The rows that a due chunk finds. A command reads them before any of its own changes.
 pub(super) struct DueErasure {
     pub(super) due: u64,
     number: u64,
@@ -76,10 +76,10 @@ impl ErasuresModel {
     }
 
     pub(super) fn expiries(&self) -> impl Iterator<Item = ExpiryKey> {
-        let portions =
+        let chunks =
             self.active.iter().map(|(number, it)| (it.due, Expiry::Erasure { number: *number, step: it.step }));
         let remains = self.remains.iter().map(|(id, due)| (*due, Expiry::ErasedRequest(*id)));
-        portions.chain(remains).map(|(due, what)| ExpiryKey { due: Millis(due), what })
+        chunks.chain(remains).map(|(due, what)| ExpiryKey { due: Millis(due), what })
     }
 }
 
@@ -129,10 +129,10 @@ impl PartitionModel {
         let number = self.lives;
         let stage = ErasureStage::Tenants;
         self.erasures.active.insert(number, ErasureModel { object, stage, due: 0, step: 0, held: Vec::new() });
-        self.schedule_portion(number, stage, 0);
+        self.schedule_chunk(number, stage, 0);
     }
 
-    fn schedule_portion(&mut self, number: u64, stage: ErasureStage, pause_ms: u64) {
+    fn schedule_chunk(&mut self, number: u64, stage: ErasureStage, pause_ms: u64) {
         let Some(erasure) = self.erasures.active.get_mut(&number) else { return };
         self.lives += 1;
         erasure.stage = stage;
@@ -213,14 +213,14 @@ impl PartitionModel {
     }
 
     pub(super) fn due_erasures(&self) -> Vec<DueErasure> {
-        let mut portions = Vec::new();
+        let mut chunks = Vec::new();
         for (&number, erasure) in self.erasures.active.iter().filter(|(_, erasure)| erasure.due <= self.log_time) {
             let covered =
                 self.invocations.iter().filter(|(_, it)| it.incarnation < number && erasure.concerns(&it.target));
             let results = self.kept.iter().filter(|(_, kept)| erasure.concerns(&kept.target));
             let letters =
                 self.letters.iter().filter(|(_, it)| it.target.as_ref().is_some_and(|it| erasure.concerns(it)));
-            portions.push(DueErasure {
+            chunks.push(DueErasure {
                 due: erasure.due,
                 number,
                 invocations: covered.map(|(id, _)| *id).collect(),
@@ -230,8 +230,8 @@ impl PartitionModel {
                 has_object: self.objects.contains_key(&erasure.object),
             });
         }
-        portions.sort_by_key(|portion| portion.due);
-        portions
+        chunks.sort_by_key(|chunk| chunk.due);
+        chunks
     }
 
     fn transactions_with(&self, object: &ObjectId) -> BTreeSet<InvocationId> {
@@ -251,7 +251,7 @@ impl PartitionModel {
     }
 
     /// Runs the first stage that has found anything.
-    pub(super) fn erase_portion(&mut self, found: DueErasure) {
+    pub(super) fn erase_chunk(&mut self, found: DueErasure) {
         let number = found.number;
         let stage = self.erasures.active[&number].stage;
         let object = &self.erasures.active[&number].object.clone();
@@ -264,7 +264,7 @@ impl PartitionModel {
         let next = if stage == ErasureStage::Invocations && !found.invocations.is_empty() {
             found.invocations.iter().for_each(|id| self.erase_if_covered(*id));
             if found.invocations.iter().any(|id| self.prepared.contains_key(id)) {
-                return self.schedule_portion(number, stage, PREPARED_PAUSE_MS);
+                return self.schedule_chunk(number, stage, PREPARED_PAUSE_MS);
             }
             ErasureStage::Results
         } else if stage <= ErasureStage::Results && !found.results.is_empty() {
@@ -300,7 +300,7 @@ impl PartitionModel {
         } else {
             return self.release_held(number);
         };
-        self.schedule_portion(number, next, 0);
+        self.schedule_chunk(number, next, 0);
     }
 
     fn release_held(&mut self, number: u64) {

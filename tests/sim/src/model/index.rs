@@ -65,8 +65,8 @@ pub(crate) fn compare(view: &dyn RawView, part: &PartitionModel) -> Check {
         }
     }
     due.sort_unstable();
-    let has_portions = |index: &IndexDefinitionRow| index.phase() != IndexPhase::Ready || index.claim_cursor.is_some();
-    let unfinished = indexes.iter().filter(|(_, index)| has_portions(index)).map(|(id, _)| *id);
+    let has_chunks = |index: &IndexDefinitionRow| index.phase() != IndexPhase::Ready || index.claim_cursor.is_some();
+    let unfinished = indexes.iter().filter(|(_, index)| has_chunks(index)).map(|(id, _)| *id);
     same(Invariant::I33Indexes, part, "expiries of indexes", &due, &unfinished.collect())?;
 
     let objects = all::<Objects>(view)?;

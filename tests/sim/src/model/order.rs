@@ -174,13 +174,13 @@ impl PartitionModel {
                 _ => {}
             }
         }
-        for portion in waiters {
-            self.wake_portion(portion);
+        for chunk in waiters {
+            self.wake_chunk(chunk);
         }
-        for portion in erasures {
+        for chunk in erasures {
             // Both send messages, in the order of their due times.
-            self.free_cooled(portion.due);
-            self.erase_portion(portion);
+            self.free_cooled(chunk.due);
+            self.erase_chunk(chunk);
         }
         if !full {
             self.forget_due();

@@ -1,4 +1,4 @@
-//! The claims on unique values. The workload drops no unique index, and each one is built in a single portion.
+//! The claims on unique values. The workload drops no unique index, and each one is built in a single chunk.
 
 use std::collections::{BTreeMap, BTreeSet};
 

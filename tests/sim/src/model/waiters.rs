@@ -1,4 +1,4 @@
-//! The portions in which a new leader wakes the work that waits for permits or for code.
+//! The chunks in which a new leader wakes the work that waits for permits or for code.
 
 use abide_model::id::InvocationId;
 
@@ -9,9 +9,9 @@ const READ_MAX: usize = 1_024;
 const WOKEN_MAX: usize = 128;
 const PAUSE_MS: u64 = 100;
 
-pub(super) struct WaiterPortion {
+pub(super) struct WaiterChunk {
     waiting: Vec<InvocationId>,
-    /// The first invocation of the next portion.
+    /// The first invocation of the next chunk.
     next: Option<InvocationId>,
 }
 
@@ -21,24 +21,24 @@ impl PartitionModel {
             |inv: &InvocationModel| matches!(inv.status, ModelStatus::Suspended(_) | ModelStatus::BackingOff(_));
         let has_resting = self.invocations.values().any(rests);
         if let Some(first) = self.invocations.keys().next().filter(|_| has_resting) {
-            let portion = self.read_portion(*first);
-            self.wake_portion(portion);
+            let chunk = self.read_chunk(*first);
+            self.wake_chunk(chunk);
         }
     }
 
-    /// Removes the due portions and reads them. A command reads them before any of its own changes.
-    pub(super) fn take_due_waiters(&mut self) -> Vec<WaiterPortion> {
-        let mut portions = Vec::new();
+    /// Removes the due chunks and reads them. A command reads them before any of its own changes.
+    pub(super) fn take_due_waiters(&mut self) -> Vec<WaiterChunk> {
+        let mut chunks = Vec::new();
         while let Some((_, first)) = self.wakes.first().copied().filter(|(due, _)| *due <= self.log_time) {
             self.wakes.pop_first();
             self.counts.count("later portions of waiters");
-            portions.push(self.read_portion(first));
+            chunks.push(self.read_chunk(first));
         }
-        portions
+        chunks
     }
 
-    pub(super) fn wake_portion(&mut self, portion: WaiterPortion) {
-        for id in portion.waiting {
+    pub(super) fn wake_chunk(&mut self, chunk: WaiterChunk) {
+        for id in chunk.waiting {
             let Some(inv) = self.invocations.get(&id).filter(|inv| is_waiter(inv)) else { continue };
             if let ModelStatus::BackingOff(due) = inv.status {
                 self.counts.count("wakes for code");
@@ -48,22 +48,22 @@ impl PartitionModel {
                 self.start(id);
             }
         }
-        if let Some(next) = portion.next {
+        if let Some(next) = chunk.next {
             self.wakes.insert((self.log_time + PAUSE_MS, next));
         }
     }
 
-    fn read_portion(&self, first: InvocationId) -> WaiterPortion {
+    fn read_chunk(&self, first: InvocationId) -> WaiterChunk {
         let mut waiting = Vec::new();
         for (read, (id, inv)) in self.invocations.range(first..).enumerate() {
             if read == READ_MAX || waiting.len() == WOKEN_MAX {
-                return WaiterPortion { waiting, next: Some(*id) };
+                return WaiterChunk { waiting, next: Some(*id) };
             }
             if is_waiter(inv) {
                 waiting.push(*id);
             }
         }
-        WaiterPortion { waiting, next: None }
+        WaiterChunk { waiting, next: None }
     }
 }
 

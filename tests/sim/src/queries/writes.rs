@@ -17,7 +17,7 @@ use crate::monitor::Monitor;
 use crate::rng::Rng;
 use crate::scenario::Scenario;
 
-/// More tickets than one portion of a backfill visits.
+/// More tickets than one chunk of a backfill visits.
 const IDLE_TICKETS: usize = 260;
 /// The partition of the idle tickets.
 const FULL_PARTITION: PartitionId = PartitionId(0);

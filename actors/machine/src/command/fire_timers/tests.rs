@@ -67,7 +67,7 @@ fn delayed_exclusive_invocation_queues_when_due() {
 }
 
 #[test]
-fn timers_due_at_once_fire_in_their_order_and_in_portions() {
+fn timers_due_at_once_fire_in_their_order_and_in_chunks() {
     let mut world = World::new();
     let count = TIMERS_PER_COMMAND_MAX as u128;
     for n in 0..count + 10 {

@@ -48,7 +48,7 @@ fn sweep_all(world: &mut World) -> Vec<usize> {
 }
 
 #[test]
-fn trim_removes_few_rows_at_once_and_many_in_portions() {
+fn trim_removes_few_rows_at_once_and_many_in_chunks() {
     let mut world = with_log(3_000);
     turn(&mut world, 2, vec![], vec![log_change(10, 3_000, 3_000)]);
     assert_eq!((world.rows.all::<Entries>().len(), sweep_all(&mut world)), (2_990, vec![]));

@@ -1,6 +1,6 @@
 //! An edit that makes the whole state of an object equal to an earlier one.
 //!
-//! Each collection gets a new id. *Portions* stage its entries in a collection without a field, so feeds list them in
+//! Each collection gets a new id. *Chunks* stage its entries in a collection without a field, so feeds list them in
 //! bounded steps, and any write or removal of the object drops them. The last step switches all fields in one commit.
 //!
 //! A step overtakes all waiting invocations, which then run on the restored state. It could not wait for them, because
@@ -115,7 +115,7 @@ impl<'a> StateRestore<'a> {
             );
             return Ok(Outcome::failure(Failure::new(CONFLICT, text)));
         }
-        if self.step.is_portion {
+        if self.step.is_chunk {
             self.stage(txn, &changes)?;
             return Ok(Outcome::success(Bytes::new()));
         }
@@ -168,7 +168,7 @@ impl<'a> StateRestore<'a> {
             }
         }
         // The last step removes all other collections.
-        let kept = if self.step.is_portion { &stored } else { &ObjectRow::default() };
+        let kept = if self.step.is_chunk { &stored } else { &ObjectRow::default() };
         let excess = state_size::excess(txn, self.object, &stored, &self.edit.changes, true)?;
         Ok(excess.or_else(|| collection::excess(kept, &changes)).map_or(Ok(changes), Err))
     }
@@ -219,7 +219,7 @@ impl<'a> StateRestore<'a> {
         Ok(is_found)
     }
 
-    /// The head of the change counts the rows. It skips the rows of a repeated portion.
+    /// The head of the change counts the rows. It skips the rows of a repeated chunk.
     fn change(
         &self,
         txn: &Txn<'_>,
@@ -246,7 +246,7 @@ impl<'a> StateRestore<'a> {
                 len += 1;
             }
         }
-        if !self.step.is_portion && len != load.rows {
+        if !self.step.is_chunk && len != load.rows {
             return conflict(&format!("a collection has {len} of its {} entries", load.rows));
         }
         change.head = CollectionHead { len, ..CollectionHead::default() };
@@ -258,7 +258,7 @@ impl<'a> StateRestore<'a> {
         let mut row = txn.get::<Objects>(self.object)?.unwrap_or_default();
         collection::write(txn, self.object, &mut row, changes)?;
         let until = txn.now().plus(STAGED_ENTRIES_RETENTION_MS).0;
-        // Each portion renews all collections, so that an early one does not expire while a later one loads.
+        // Each chunk renews all collections, so that an early one does not expire while a later one loads.
         for staged in &mut row.collections {
             let is_loaded = changes.iter().any(|change| change.id == staged.id);
             if (is_loaded || staged.staged_until != 0) && staged.staged_until != until {

@@ -21,7 +21,7 @@ use abide_model::table::{
 };
 use abide_model::view::ReadError;
 
-use super::{portion, remains, tenants};
+use super::{chunk, remains, tenants};
 use crate::rule::{notify, route};
 use crate::txn::Txn;
 
@@ -115,7 +115,7 @@ fn begin(txn: &mut Txn<'_>, id: ErasureId, first: &Erasure, marker: ErasureMarke
 fn end(txn: &mut Txn<'_>, id: ErasureId, row: ErasureSpreadRow) -> Result<(), ReadError> {
     txn.delete::<ErasureSpreads>(&id);
     for number in row.numbers {
-        portion::wake(txn, number)?;
+        chunk::wake(txn, number)?;
     }
     let Some(starter) = InvocationId::from_bytes(&row.first.started_by) else { return Ok(()) };
     txn.erasures.spreading.remove(&(starter, id));
@@ -138,7 +138,7 @@ pub(super) fn is_open(txn: &Txn<'_>, spread: &[u8]) -> Result<bool, ReadError> {
 pub(super) fn remind(txn: &mut Txn<'_>, id: ErasureId) -> Result<(), ReadError> {
     let Some(row) = txn.get::<ErasureSpreads>(&id)? else { return Ok(()) };
     if row.marker.partitions != txn.partitions() {
-        // This command may be running the portions of the erasures, so they keep their times.
+        // This command may be running the chunks of the erasures, so they keep their times.
         return end(txn, id, ErasureSpreadRow { numbers: Vec::new(), ..row });
     }
     for to in row.awaited.into_iter().map(PartitionId) {

@@ -86,7 +86,7 @@ fn echo_to(txn: &Txn<'_>, partition: PartitionId, erasure: &Erasure, cursor: Byt
     OutboxBody::Erase(Box::new(ErasureMessage { to, erasure: erasure.clone(), marker: None, is_echo: true, cursor }))
 }
 
-/// Repeats the search of the words, from `cursor` on and as far as the portions have come.
+/// Repeats the search of the words, from `cursor` on and as far as the chunks have come.
 pub(super) fn erase_late(txn: &mut Txn<'_>, erasure: &Erasure, cursor: &[u8]) -> Result<(), ReadError> {
     let Some(id) = ErasureId::from_bytes(&erasure.id) else { return Ok(()) };
     if txn.get::<Erasures>(&id)?.is_none() {

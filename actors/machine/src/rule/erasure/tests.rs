@@ -83,7 +83,7 @@ fn restart(machine: &mut Machine) {
     *machine = Machine::new(machine.partition, machine.partitions, &applied);
 }
 
-/// Runs the erasures to their end, with a restart before each portion.
+/// Runs the erasures to their end, with a restart before each chunk.
 fn finish(world: &mut World) -> Vec<Effect> {
     let mut effects = Vec::new();
     for _ in 0..100 {
@@ -351,7 +351,7 @@ fn erasure_reaches_other_partitions_through_the_outbox() {
 }
 
 #[test]
-fn large_erasure_works_in_bounded_portions() {
+fn large_erasure_works_in_bounded_chunks() {
     let mut rows = CountingView::default();
     let mut machine = World::new().machine;
     let mut apply = |body: Body| {
@@ -537,7 +537,7 @@ fn erasure_ends_after_a_restore_that_lost_its_markers() {
     finish(&mut other);
 }
 
-/// Earlier releases count the work of this search, which decides where a portion ends.
+/// Earlier releases count the work of this search, which decides where a chunk ends.
 #[test]
 fn erasure_restored_into_another_partition_still_searches_letters() {
     let mut world = World::new();
@@ -567,7 +567,7 @@ fn apply_unchecked(world: &mut World, body: Body) {
 fn erasure_leaves_no_key_in_an_index_that_is_built_or_dropped() {
     for (is_unique, drops, later) in [(false, false, 1), (false, false, 0), (true, false, 1), (false, true, 1)] {
         let mut world = World::new();
-        // The first portion ends just before the erased key.
+        // The first chunk ends just before the erased key.
         let others = (0..256).map(|number| number.to_string()).chain((0..later).map(|_| "bob".to_owned()));
         for key in others.chain([ADA.to_owned()]) {
             let turn = turn(&world, &key, 1, vec![set("name", &format!("{key:?}"))]);
@@ -575,7 +575,7 @@ fn erasure_leaves_no_key_in_an_index_that_is_built_or_dropped() {
         }
         let fields = vec![IndexField::new("name", ValueKind::Any)];
         let index = IndexDefinition { service: "S".into(), name: "x".into(), fields, is_counted: true, is_unique };
-        let run_portions = |world: &mut World| {
+        let run_chunks = |world: &mut World| {
             for _ in 0..3 {
                 let now = world.machine.log_time().0;
                 world.at(now + 50).apply(fire());
@@ -583,14 +583,14 @@ fn erasure_leaves_no_key_in_an_index_that_is_built_or_dropped() {
         };
         world.apply(Body::Index(Box::new(IndexCommand::adding(index.clone(), IndexOrigin::Code))));
         if drops {
-            run_portions(&mut world);
+            run_chunks(&mut world);
             world.apply(Body::Index(Box::new(IndexCommand::dropping(index))));
         }
         assert!(tables_with(&world.rows, ADA).contains(&IndexDefinitions::TAG));
         world.apply(erase_ada());
         finish(&mut world);
         assert_eq!(tables_with(&world.rows, ADA), [0; 0]);
-        run_portions(&mut world);
+        run_chunks(&mut world);
         assert_eq!(world.rows.all::<IndexRows>().len(), if drops { 0 } else { 256 + later });
     }
 }

@@ -138,7 +138,7 @@ fn one_command_forgets_a_bounded_number_of_rows() {
 }
 
 #[test]
-fn many_results_are_forgotten_in_portions() {
+fn many_results_are_forgotten_in_chunks() {
     let mut world = World::new();
     let count = EXPIRIES_PER_COMMAND_MAX + 5;
     for n in 0..count {

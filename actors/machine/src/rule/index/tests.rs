@@ -23,7 +23,7 @@ fn write(key: &str, field: &str, value: &str) -> Body {
     invoked(edit(1, edit_on(key), &StateEdit { changes: vec![set(field, value)], ..StateEdit::default() }))
 }
 
-/// Returns a partition with 600 objects, which take three portions.
+/// Returns a partition with 600 objects, which take three chunks.
 fn filled() -> World {
     let mut world = World::new();
     for number in 0..600 {
@@ -35,7 +35,7 @@ fn filled() -> World {
     world
 }
 
-fn next_portion(world: &mut World) {
+fn next_chunk(world: &mut World) {
     let now = world.machine.log_time().0;
     world.at(now + 50).apply(fire());
 }
@@ -53,23 +53,23 @@ fn backfill_with_writes_on_both_sides_of_its_cursor_indexes_each_object_once() {
         world.apply(write(key, "a", value));
     }
     assert_eq!(values(&world)[..3], ["[-3]", "[-1]", "[0]"]);
-    next_portion(&mut world);
-    next_portion(&mut world);
+    next_chunk(&mut world);
+    next_chunk(&mut world);
     assert_eq!(values(&world)[..3], ["[-3]", "[-2]", "[-1]"]);
     assert_eq!(values(&world).len(), 601);
     assert_eq!(world.rows.all::<IndexDefinitions>()[0].1.phase(), IndexPhase::Ready);
 }
 
 #[test]
-fn drop_during_or_after_the_backfill_removes_everything_in_portions() {
-    for portions in [1, 2] {
+fn drop_during_or_after_the_backfill_removes_everything_in_chunks() {
+    for chunks in [1, 2] {
         let mut world = filled();
         add(&mut world, by("x", "a"));
-        (0..portions).for_each(|_| next_portion(&mut world));
+        (0..chunks).for_each(|_| next_chunk(&mut world));
         submit_index(&mut world, IndexCommand::dropping(by("x", "a")));
         assert!(!values(&world).is_empty());
         assert_eq!(add(&mut world, by("x", "a")), Some(409));
-        (0..4).for_each(|_| next_portion(&mut world));
+        (0..4).for_each(|_| next_chunk(&mut world));
         assert!(values(&world).is_empty() && world.rows.all::<IndexCounts>().is_empty());
         assert_eq!(add(&mut world, by("x", "a")), None);
     }

@@ -9,7 +9,7 @@
 //! | building, ready | the old one is released, and the new one recorded | records each value |
 //! | dropping | the old one is released | releases each value |
 //!
-//! The walk precedes the portions that add or remove the index's rows. A new value waits until a node confirms that
+//! The walk precedes the chunks that add or remove the index's rows. A new value waits until a node confirms that
 //! the claims of all partitions' walks have arrived.
 
 use abide_model::command::{FieldChange, Turn};

@@ -107,7 +107,7 @@ fn permit_of_a_rate_is_free_one_period_after_its_return() {
 }
 
 #[test]
-fn raised_limit_grants_all_waiters_in_portions() {
+fn raised_limit_grants_all_waiters_in_chunks() {
     let mut world = claiming(270, &request(Code::STEP_PERMIT, 1, 0));
     let flow = world.start_flow(271, plain_flow());
     world.append(flow, vec![request(Code::STEP_PERMIT, 1_000, 0)]);
@@ -117,7 +117,7 @@ fn raised_limit_grants_all_waiters_in_portions() {
 }
 
 #[test]
-fn new_leader_wakes_waiting_flows_in_portions_and_keeps_their_order() {
+fn new_leader_wakes_waiting_flows_in_chunks_and_keeps_their_order() {
     let mut world = claiming(140, &request(Code::STEP_PERMIT, 1, 0));
     world.append(id(1), vec![release(false)]);
     world.append(id(1), vec![suspend(&[9], &[])]);

@@ -302,7 +302,7 @@ fn erasure_of_a_later_key_ends_a_postponed_transaction() {
 }
 
 #[test]
-fn retry_before_the_first_portion_cannot_rewrite_an_erased_later_key() {
+fn retry_before_the_first_chunk_cannot_rewrite_an_erased_later_key() {
     let [a, b] = keys();
     let mut pair = PartitionPair::obstructed();
     pair.deliver();

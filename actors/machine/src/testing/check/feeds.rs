@@ -31,8 +31,8 @@ pub(super) fn structure(rows: &MemoryView) {
     assert_eq!(marks, expiries().filter(|key| matches!(key.what, Expiry::FeedMark { .. })).collect());
 
     for (service, feed) in rows.all::<FeedDefinitions>() {
-        let portions = expiries().filter(|key| key.what == Expiry::Feed(service.clone())).count();
-        assert_eq!(portions, usize::from(feed.phase() == FeedPhase::Dropping));
+        let chunks = expiries().filter(|key| key.what == Expiry::Feed(service.clone())).count();
+        assert_eq!(chunks, usize::from(feed.phase() == FeedPhase::Dropping));
         if feed.phase() == FeedPhase::Ready {
             marks_only_removed_data(rows, &service);
         }

@@ -11,8 +11,8 @@ pub(super) fn structure(rows: &MemoryView) {
     let mut expected_counts = BTreeMap::new();
     let mut dropping = Vec::new();
     for (id, index) in rows.all::<IndexDefinitions>() {
-        let portions = rows.all::<Expiries>().iter().filter(|(key, _)| key.what == Expiry::Index(id)).count();
-        assert_eq!(portions, usize::from(index.phase() != IndexPhase::Ready), "the portions of {index:?}");
+        let chunks = rows.all::<Expiries>().iter().filter(|(key, _)| key.what == Expiry::Index(id)).count();
+        assert_eq!(chunks, usize::from(index.phase() != IndexPhase::Ready), "the portions of {index:?}");
         if index.phase() == IndexPhase::Dropping {
             dropping.push(id);
             continue;

@@ -58,8 +58,8 @@ impl QueuedParts {
             return Ok(());
         }
         let mut rest = self.parts.range((self.unchecked.map_or(Bound::Unbounded, Bound::Included), Bound::Unbounded));
-        let portion = rest.by_ref().take(CHECKS_PER_PASS_MAX);
-        let reports: Vec<_> = portion.filter_map(|(id, part)| Some((*id, part.report(*id, holds)?))).collect();
+        let chunk = rest.by_ref().take(CHECKS_PER_PASS_MAX);
+        let reports: Vec<_> = chunk.filter_map(|(id, part)| Some((*id, part.report(*id, holds)?))).collect();
         self.unchecked = rest.next().map(|(id, _)| *id);
         for (id, report) in reports {
             self.parts.remove(&id);

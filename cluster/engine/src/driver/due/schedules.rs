@@ -20,8 +20,8 @@ use crate::schedule::{Runner, schedule_command, zone_offset};
 const FIRED_PER_PASS_MAX: usize = 16;
 /// Runs after which a pass fires no further schedule. Each run carries a copy of the input.
 const RUNS_PER_PASS_SOFT_MAX: usize = 100;
-/// Delay before a catch-up checks its previous portion again, in ms.
-const PORTION_POLL_MS: u64 = 250;
+/// Delay before a catch-up checks its previous chunk again, in ms.
+const CHUNK_POLL_MS: u64 = 250;
 /// Delay before a copy for tests checks again whether a due schedule is released, in ms.
 const RELEASE_POLL_MS: u64 = 1_000;
 
@@ -107,8 +107,8 @@ impl DueSchedules {
                     self.early.wait(id, Millis(row.due));
                     continue;
                 }
-                if Runner::awaits_portion(&row, now) {
-                    self.early.wait(id, now.plus(PORTION_POLL_MS));
+                if Runner::awaits_chunk(&row, now) {
+                    self.early.wait(id, now.plus(CHUNK_POLL_MS));
                     continue;
                 }
                 let fire = self.runner.fire(&row, now, replicas.features());

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use abide_macros::boxed;
 use abide_model::id::{ObjectId, PartitionKey};
-use abide_model::image::{EntryPortion, ImageDigest, StateImage};
+use abide_model::image::{EntryChunk, ImageDigest, StateImage};
 use abide_model::table::{ActiveErasures, Objects, Table as _};
 use abide_model::view::{RawView, ReadError, View as _};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use crate::request::EngineError;
 
 impl Inspection {
     /// Returns the state of an object with its digest. Returns `None` if its key is being erased, or if it changed
-    /// between two portions of its entries.
+    /// between two chunks of its entries.
     #[boxed]
     pub async fn digest(&self, object: ObjectId) -> Result<Option<(StateImage, String)>, EngineError> {
         let partition = self.router.partition_of(PartitionKey::of(&object.key));
@@ -31,12 +31,12 @@ impl Inspection {
                 let collection = collection.clone();
                 let read = move |view: &dyn RawView| {
                     let is_unchanged = view.get::<Objects>(&id)?.is_some_and(|row| row.version() == version);
-                    is_unchanged.then(|| EntryPortion::read(view, &id, &collection, &from)).transpose()
+                    is_unchanged.then(|| EntryChunk::read(view, &id, &collection, &from)).transpose()
                 };
-                let portion = self.reader.inspect_state(partition, |other| *other == object, read).await?;
-                let Some(portion) = portion else { return Ok(None) };
-                digest.add(&portion);
-                next = portion.next;
+                let chunk = self.reader.inspect_state(partition, |other| *other == object, read).await?;
+                let Some(chunk) = chunk else { return Ok(None) };
+                digest.add(&chunk);
+                next = chunk.next;
             }
         }
         Ok(Some((image, digest.finish())))

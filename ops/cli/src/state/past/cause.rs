@@ -177,10 +177,10 @@ fn record(applied: &AppliedCommand<'_>, id: InvocationId) -> Result<Option<Turn>
     }
 }
 
-/// Returns `None` for a portion of a restore, which changes no visible state.
+/// Returns `None` for a chunk of a restore, which changes no visible state.
 fn edit_operation(input: &Bytes) -> Option<&'static str> {
     if let Some(step) = RestoreMark::decode(input.clone()).ok().and_then(|mark| mark.step) {
-        return (!step.is_portion).then_some(RESTORE);
+        return (!step.is_chunk).then_some(RESTORE);
     }
     let is_migration = MigrationMark::decode(input.clone()).is_ok_and(|mark| mark.is_migration);
     Some(if is_migration { MIGRATION } else { EDIT })

@@ -6,7 +6,7 @@ use std::fmt;
 use abide::__private::decode_entry_key;
 use abide_model::collection::{CollectionId, CollectionRow, EntryChange};
 use abide_model::id::ObjectId;
-use abide_model::image::{EntryPortion, StateImage};
+use abide_model::image::{EntryChunk, StateImage};
 use abide_model::table::Entries;
 use abide_model::view::{RawView, ReadError, View as _};
 use bytes::Bytes;
@@ -168,7 +168,7 @@ fn comparable(image: &StateImage, field: &str) -> Option<Bytes> {
     Some(description.to_string().into())
 }
 
-/// Reads the entries of a collection in order, one portion at a time.
+/// Reads the entries of a collection in order, one chunk at a time.
 struct EntryCursor<'a> {
     view: &'a dyn RawView,
     object: &'a ObjectId,
@@ -186,9 +186,9 @@ impl<'a> EntryCursor<'a> {
         if self.entries.is_empty()
             && let (Some(collection), Some(from)) = (self.collection, self.next.take())
         {
-            let portion = EntryPortion::read(self.view, self.object, collection, &from)?;
-            self.entries = portion.entries.into();
-            self.next = portion.next;
+            let chunk = EntryChunk::read(self.view, self.object, collection, &from)?;
+            self.entries = chunk.entries.into();
+            self.next = chunk.next;
         }
         Ok(self.entries.front().map(|entry| entry.key.clone()))
     }

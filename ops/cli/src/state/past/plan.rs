@@ -10,7 +10,7 @@ use abide_model::access::AuditClass;
 use abide_model::command::Priority;
 use abide_model::erasure::ErasureId;
 use abide_model::id::{InvocationId, Millis, ObjectId};
-use abide_model::image::{EntryPortion, StateImage};
+use abide_model::image::{EntryChunk, StateImage};
 use abide_model::limits::BODY_BYTES_MAX;
 use abide_model::table::{InvocationRow, Invocations, Lanes, Mailboxes, ObjectRow, Objects};
 use abide_model::view::{RawView, ReadError, View as _};
@@ -442,7 +442,7 @@ impl<'a> RepairPlanner<'a> {
         let old = self.latest.of(&key);
         let new = self.earlier.of(&key);
         let image = StateImage::read(new, &object)?;
-        self.requests += 1 + image.collections.iter().map(EntryPortion::count).sum::<u64>();
+        self.requests += 1 + image.collections.iter().map(EntryChunk::count).sum::<u64>();
         if !image.exists() {
             self.plan.delete.push(key.clone());
         }

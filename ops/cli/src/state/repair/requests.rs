@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use abide_api::{Edited, PortionStaged, RawEntry, RestorePortion, RestoredCollection, StateDigest, StateRestore, Time};
 use abide_model::error::VALUE_TAKEN;
-use abide_model::image::{EntryPortion, StateImage};
+use abide_model::image::{EntryChunk, StateImage};
 use abide_model::limits::BODY_BYTES_MAX;
 use bytes::Bytes;
 use serde::Serialize;
@@ -175,7 +175,7 @@ impl RepairSender<'_> {
         for (number, (row, collection)) in image.collections.iter().zip(&mut collections).enumerate() {
             let mut next = Some(Bytes::new());
             while let Some(from) = next {
-                let portion = EntryPortion::read(view, &object, row, &from)?;
+                let portion = EntryChunk::read(view, &object, row, &from)?;
                 let entries = Vec::from_iter(portion.entries.iter().map(RawEntry::from));
                 collection.rows += entries.len() as u64;
                 next = portion.next;

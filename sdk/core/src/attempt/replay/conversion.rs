@@ -24,7 +24,7 @@ impl Replay {
                 let writes = references.get_or_insert_with(|| self.writes_with_entries());
                 recorded_conversion(writes, &field, collections)
             } else {
-                Conversion::Portion
+                Conversion::Chunk
             };
             collection.lock().conversion = conversion;
         }
@@ -54,7 +54,7 @@ fn conversion_to(value: &[u8]) -> Conversion {
     if CollectionId::referred_without_rest_by(value).is_some() {
         Conversion::Whole
     } else if CollectionId::referred_with_rest_by(value).is_some() {
-        Conversion::Portion
+        Conversion::Chunk
     } else {
         Conversion::Plain
     }

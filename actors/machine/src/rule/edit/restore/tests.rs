@@ -34,12 +34,12 @@ fn load(indexes: std::ops::Range<u64>) -> CollectionLoad {
     CollectionLoad { id: STAGED, is_staged, entries: indexes.map(entry).collect(), ..CollectionLoad::default() }
 }
 
-fn portion(number: u128, indexes: std::ops::Range<u64>) -> Body {
+fn chunk(number: u128, indexes: std::ops::Range<u64>) -> Body {
     step(
         number,
         None,
         Vec::new(),
-        RestoreStep { is_portion: true, collections: vec![load(indexes)], ..RestoreStep::default() },
+        RestoreStep { is_chunk: true, collections: vec![load(indexes)], ..RestoreStep::default() },
     )
 }
 
@@ -71,13 +71,13 @@ fn has_no_trace(world: &World) -> bool {
 }
 
 #[test]
-fn portions_count_once_and_switch_only_when_complete() {
+fn chunks_count_once_and_switch_only_when_complete() {
     let mut world = World::new();
-    world.apply(portion(1, 0..2));
+    world.apply(chunk(1, 0..2));
     world.apply(last(2));
     assert_eq!(status(&world, 2), 409);
-    world.apply(portion(3, 2..4));
-    world.apply(portion(4, 2..4));
+    world.apply(chunk(3, 2..4));
+    world.apply(chunk(4, 2..4));
     assert!(!StateImage::read(&world.rows, &object("k")).unwrap().exists());
     world.apply(last(5));
     assert_eq!(status(&world, 5), 200);
@@ -92,9 +92,9 @@ fn portions_count_once_and_switch_only_when_complete() {
 }
 
 #[test]
-fn abandoned_portions_expire() {
+fn abandoned_chunks_expire() {
     let mut world = World::new();
-    world.apply(portion(1, 0..4));
+    world.apply(chunk(1, 0..4));
     assert!(!has_no_trace(&world));
     fire_all(&mut world, NOW + STAGED_ENTRIES_RETENTION_MS);
     assert!(has_no_trace(&world));
@@ -103,9 +103,9 @@ fn abandoned_portions_expire() {
 }
 
 #[test]
-fn erasure_removes_portions_and_refuses_earlier_plans() {
+fn erasure_removes_chunks_and_refuses_earlier_plans() {
     let mut world = World::new();
-    world.apply(portion(1, 0..4));
+    world.apply(chunk(1, 0..4));
     let id = ErasureId::new(Millis(NOW + 1), 1).to_bytes();
     let start = Some(Erasure { id, keys: KeySelection::key("S", "k"), started_by: Bytes::new() });
     world.at(NOW + 1).apply(Body::Erasure(Box::new(ErasureCommand { start, ..ErasureCommand::default() })));

@@ -1,4 +1,4 @@
-//! Builds and removes indexes in bounded portions.
+//! Builds and removes indexes in bounded chunks.
 
 use abide_model::erasure::KeySelection;
 use abide_model::id::ObjectId;
@@ -12,11 +12,11 @@ use super::{ActiveIndex, rows, unique};
 use crate::rule::expiry;
 use crate::txn::Txn;
 
-/// Objects that one portion indexes, or rows of each table that it removes.
-pub(super) const PORTION_ROWS: usize = 256;
-/// A portion ends after the object with which its indexed values reach this many bytes.
-const PORTION_BYTES_SOFT_MAX: usize = 4 << 20;
-/// The pause between two portions leaves most of the driver's time to requests.
+/// Objects that one chunk indexes, or rows of each table that it removes.
+pub(super) const CHUNK_ROWS: usize = 256;
+/// A chunk ends after the object with which its indexed values reach this many bytes.
+const CHUNK_BYTES_SOFT_MAX: usize = 4 << 20;
+/// The pause between two chunks leaves most of the driver's time to requests.
 const PAUSE_MS: u64 = 50;
 
 pub(super) fn run_due(txn: &mut Txn<'_>, indexes: &mut Vec<ActiveIndex>) -> Result<(), ReadError> {
@@ -105,7 +105,7 @@ fn backfill(txn: &mut Txn<'_>, index: &mut ActiveIndex) -> Result<Option<Bytes>,
     Ok(next)
 }
 
-/// Visits one portion of the objects, and returns the next cursor. `visit` returns the bytes that it has read.
+/// Visits one chunk of the objects, and returns the next cursor. `visit` returns the bytes that it has read.
 fn walk(
     txn: &mut Txn<'_>,
     index: &ActiveIndex,
@@ -113,10 +113,10 @@ fn walk(
     mut visit: impl FnMut(&mut Txn<'_>, &ObjectId, &ObjectRow) -> Result<usize, ReadError>,
 ) -> Result<Option<Bytes>, ReadError> {
     let from = std::cmp::max(cursor, &*index.first_object);
-    let objects = txn.view_before().page::<Objects>(from, &index.objects_end, PORTION_ROWS + 1)?;
+    let objects = txn.view_before().page::<Objects>(from, &index.objects_end, CHUNK_ROWS + 1)?;
     let mut bytes = 0;
     for (count, (object, row)) in objects.into_iter().enumerate() {
-        if count == PORTION_ROWS || bytes >= PORTION_BYTES_SOFT_MAX {
+        if count == CHUNK_ROWS || bytes >= CHUNK_BYTES_SOFT_MAX {
             return Ok(Some(Bytes::copy_from_slice(&Objects::encode_key(&object))));
         }
         bytes += visit(txn, &object, &row)?;
@@ -128,13 +128,13 @@ fn walk(
 fn sweep<T: Table<Key = (IndexId, Bytes)>>(txn: &mut Txn<'_>, index: &ActiveIndex) -> Result<Option<Bytes>, ReadError> {
     let first = T::encode_key(&(index.id, Bytes::new()));
     let end = T::encode_key(&(index.id, Bytes::from_static(&[AFTER_ALL])));
-    // Without the cursor, each portion would pass the tombstones of all earlier ones.
+    // Without the cursor, each chunk would pass the tombstones of all earlier ones.
     let from = std::cmp::max(&*index.row.cursor, &*first);
     if *from >= *end {
         return Ok(None);
     }
-    let mut rows = txn.view_before().page::<T>(from, &end, PORTION_ROWS + 1)?.into_iter();
-    for (key, _) in rows.by_ref().take(PORTION_ROWS) {
+    let mut rows = txn.view_before().page::<T>(from, &end, CHUNK_ROWS + 1)?.into_iter();
+    for (key, _) in rows.by_ref().take(CHUNK_ROWS) {
         txn.delete::<T>(&key);
     }
     Ok(rows.next().map(|(key, _)| Bytes::copy_from_slice(&T::encode_key(&key))))

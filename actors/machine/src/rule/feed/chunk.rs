@@ -1,4 +1,4 @@
-//! Removes a dropped feed in bounded portions.
+//! Removes a dropped feed in bounded chunks.
 
 use abide_model::feed::{FeedPhase, change_key};
 use abide_model::table::{Expiry, ExpiryKey, FeedChanges};
@@ -9,9 +9,9 @@ use super::ActiveFeed;
 use crate::rule::expiry;
 use crate::txn::Txn;
 
-/// Changes that a portion removes.
-pub(super) const PORTION_ROWS: usize = 256;
-/// The shortest pause that gives the next portion a new key in `Expiries`. The driver already delays due work while
+/// Changes that a chunk removes.
+pub(super) const CHUNK_ROWS: usize = 256;
+/// The shortest pause that gives the next chunk a new key in `Expiries`. The driver already delays due work while
 /// requests queue up.
 const PAUSE_MS: u64 = 1;
 
@@ -19,12 +19,12 @@ pub(super) fn run(txn: &mut Txn<'_>, feed: &mut ActiveFeed) -> Result<(), ReadEr
     let first = change_key(&feed.row.service, 0);
     let end = change_key(&feed.row.service, u64::MAX);
     let cursor = std::mem::take(&mut feed.row.cursor);
-    let rows = txn.view_before().page::<FeedChanges>(std::cmp::max(&*cursor, &*first), &end, PORTION_ROWS + 1)?;
-    for ((_, number), _) in rows.iter().take(PORTION_ROWS) {
+    let rows = txn.view_before().page::<FeedChanges>(std::cmp::max(&*cursor, &*first), &end, CHUNK_ROWS + 1)?;
+    for ((_, number), _) in rows.iter().take(CHUNK_ROWS) {
         feed.forget_change(txn, *number)?;
     }
     feed.is_changed = true;
-    if let Some(((service, number), _)) = rows.get(PORTION_ROWS) {
+    if let Some(((service, number), _)) = rows.get(CHUNK_ROWS) {
         feed.row.cursor = Bytes::copy_from_slice(&change_key(service, *number));
         expiry::set(txn, ExpiryKey { due: txn.now().plus(PAUSE_MS), what: Expiry::Feed(service.clone()) });
     } else {

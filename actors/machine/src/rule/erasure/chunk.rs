@@ -1,7 +1,7 @@
-//! Removes the rows of an erasure in bounded portions, one [`ErasurePhase`] after another.
+//! Removes the rows of an erasure in bounded chunks, one [`ErasurePhase`] after another.
 //!
 //! Invocations come before the data that they write. A scan does not see the writes of its own command, so a phase
-//! that removed anything ends the portion.
+//! that removed anything ends the chunk.
 //!
 //! Every erasure reads the type's dead letters, all schedules, all prepared turns and the tenants of rates that have
 //! over 16 words. A tenant matches if it has the key as a word, so `shop-7/bob` matches the key `7`.
@@ -28,11 +28,11 @@ use super::{remains, results, spread, tenants};
 use crate::rule::{self, accept, expiry, letter, removal, start};
 use crate::txn::Txn;
 
-/// The work of one portion, in rows read.
+/// The work of one chunk, in rows read.
 const WORK_SOFT_MAX: usize = 4_096;
 /// The work of removing or releasing an item, besides that of its journal or fields.
 const ITEM_WORK: usize = 8;
-/// The bytes that count as one more row, so a portion reads about 4 MiB at most.
+/// The bytes that count as one more row, so a chunk reads about 4 MiB at most.
 const ROW_BYTES: usize = 1_024;
 /// The estimated size of a field that has a row of its own, in bytes.
 const FIELD_BYTES: u64 = 64;
@@ -41,9 +41,9 @@ const PREPARED_PAUSE_MS: u64 = 100;
 /// The pause before an erasure requests missing markers again, in ms.
 const REMINDER_PAUSE_MS: u64 = 2_000;
 
-/// Makes the next portion of an erasure due, and returns its step.
+/// Makes the next chunk of an erasure due, and returns its step.
 pub(super) fn schedule(txn: &mut Txn<'_>, number: u64, pause_ms: u64) -> u64 {
-    // The caller removes the entry of this portion, which may have the same time.
+    // The caller removes the entry of this chunk, which may have the same time.
     let step = txn.next_incarnation();
     expiry::set(txn, ExpiryKey { due: txn.now().plus(pause_ms), what: Expiry::Erasure { number, step } });
     step
@@ -59,12 +59,12 @@ pub(super) fn wake(txn: &mut Txn<'_>, number: u64) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// Runs one portion, and returns its work in rows.
+/// Runs one chunk, and returns its work in rows.
 pub(crate) fn proceed(txn: &mut Txn<'_>, number: u64) -> Result<usize, ReadError> {
     let Some(mut active) = txn.get::<ActiveErasures>(&number)? else { return Ok(0) };
     let id = ErasureId::from_bytes(&active.erasure.id)
         .ok_or_else(|| ReadError(format!("erasure {number} has a malformed id")))?;
-    let mut portion = Portion {
+    let mut chunk = Chunk {
         number,
         erasure: active.erasure.clone(),
         cursor: std::mem::take(&mut active.cursor),
@@ -77,8 +77,8 @@ pub(crate) fn proceed(txn: &mut Txn<'_>, number: u64) -> Result<usize, ReadError
         spread::remind(txn, id)?;
     }
     while active.phase() != ErasurePhase::Release {
-        let next = portion.remove(txn, active.phase())?;
-        if !portion.cursor.is_empty() {
+        let next = chunk.remove(txn, active.phase())?;
+        if !chunk.cursor.is_empty() {
             break;
         }
         if next == ErasurePhase::Release && spread::is_open(txn, &active.spread)? {
@@ -93,27 +93,27 @@ pub(crate) fn proceed(txn: &mut Txn<'_>, number: u64) -> Result<usize, ReadError
             txn.erasures.set(number, &active);
             txn.emit(Effect::Erased { erasure: Box::new(active.erasure.clone()) });
         }
-        if portion.has_found {
+        if chunk.has_found {
             break;
         }
     }
-    super::count(txn, id, portion.removed)?;
-    if active.phase() == ErasurePhase::Release && portion.release(txn)? {
+    super::count(txn, id, chunk.removed)?;
+    if active.phase() == ErasurePhase::Release && chunk.release(txn)? {
         finish(txn, id, number, &active)?;
     } else if active.phase() == ErasurePhase::Markers {
         active.reminder_due = txn.now().plus(REMINDER_PAUSE_MS).0;
         active.reminder_step = schedule(txn, number, REMINDER_PAUSE_MS);
         txn.put::<ActiveErasures>(&number, &active);
     } else {
-        active.cursor = portion.cursor;
+        active.cursor = chunk.cursor;
         txn.put::<ActiveErasures>(&number, &active);
-        schedule(txn, number, portion.pause_ms);
-        if portion.pause_ms > 0 {
+        schedule(txn, number, chunk.pause_ms);
+        if chunk.pause_ms > 0 {
             // The response to the prepared part may be waiting for a lost marker.
             spread::remind(txn, id)?;
         }
     }
-    Ok(portion.work)
+    Ok(chunk.work)
 }
 
 fn finish(txn: &mut Txn<'_>, id: ErasureId, number: u64, active: &ActiveErasureRow) -> Result<(), ReadError> {
@@ -127,19 +127,19 @@ fn finish(txn: &mut Txn<'_>, id: ErasureId, number: u64, active: &ActiveErasureR
     Ok(())
 }
 
-struct Portion {
+struct Chunk {
     number: u64,
     erasure: Erasure,
     /// As [`ActiveErasureRow::cursor`].
     cursor: Bytes,
     work: usize,
     has_found: bool,
-    /// The time until the next portion.
+    /// The time until the next chunk.
     pause_ms: u64,
     removed: ErasedCounts,
 }
 
-impl Portion {
+impl Chunk {
     /// Removes rows of `phase`, and returns the phase after it. The cursor is empty if the phase is over.
     ///
     /// Each row is read again before its removal, because this command may have changed it since the scan's view.

@@ -42,7 +42,7 @@ fn with_running_flows() -> World {
 }
 
 #[test]
-fn new_leader_restarts_each_flow_once_in_portions() {
+fn new_leader_restarts_each_flow_once_in_chunks() {
     let mut world = with_running_flows();
     let first = apply(&mut world, lead(2));
     // These change before the scan reaches them.
@@ -76,7 +76,7 @@ fn leader_after_an_unfinished_takeover_restarts_all_flows() {
 }
 
 #[test]
-fn new_leader_offers_each_mailbox_once_in_portions() {
+fn new_leader_offers_each_mailbox_once_in_chunks() {
     let mut world = World::of(0, 2);
     let target = |n: u128| if n.is_multiple_of(2) { turn_on(&n.to_string()) } else { low(turn_on(&n.to_string())) };
     apply(&mut world, delivery(1, (0..2 * BACKLOG).map(|n| invoke(n, target(n % BACKLOG)))));
@@ -93,7 +93,7 @@ fn new_leader_offers_each_mailbox_once_in_portions() {
 }
 
 #[test]
-fn new_leader_offers_large_inputs_in_smaller_portions() {
+fn new_leader_offers_large_inputs_in_smaller_chunks() {
     let mut world = World::of(0, 2);
     let large = |n: u128| Invoke { input: vec![0; 3 << 20].into(), ..invoke(n, turn_on(&n.to_string())) };
     apply(&mut world, delivery(1, (0..4).map(large)));
@@ -103,7 +103,7 @@ fn new_leader_offers_large_inputs_in_smaller_portions() {
 }
 
 #[test]
-fn new_leader_reports_due_schedules_in_portions() {
+fn new_leader_reports_due_schedules_in_chunks() {
     let mut world = World::new();
     for n in 0..600 {
         let row = ScheduleRow { firing: true, ..ScheduleRow::default() };
@@ -127,7 +127,7 @@ fn new_leader_reads_only_the_start_of_a_long_outbox() {
 }
 
 #[test]
-fn kill_ends_a_large_call_tree_in_portions() {
+fn kill_ends_a_large_call_tree_in_chunks() {
     const WIDTH: u32 = 80;
     let mut world = World::new();
     let mut callees = (1..).map(|n| invoke(n, plain_flow()));
