@@ -98,7 +98,7 @@ pub const RELISTED_REPLACEMENTS: u8 = LEVEL_12;
 
 /// Targets, schedules and states carry the marks that changes of code need.
 pub const CODE_MARKS: u8 = LEVEL_13;
-/// Collections support changes of code and operators' edits: tags, partial conversions and loans.
+/// Collections support changes of code and operators' edits: tags, partial conversions and delegations.
 pub const COLLECTION_CHANGES: u8 = LEVEL_13;
 /// The numbers and the window of a limit can change with the code.
 pub const LIMIT_CHANGES: u8 = LEVEL_13;
@@ -194,8 +194,8 @@ pub const PROJECTED_FEEDS: u8 = LEVEL_14;
 pub const QUEUED_RUNS: u8 = LEVEL_14;
 /// No dead letter is dropped before [`crate::limits::LETTER_RETENTION_MS`].
 pub const RETAINED_LETTERS: u8 = LEVEL_14;
-/// A lent shared flow receives the new versions of its object. Leaders check the level of the borrower.
-pub const LENT_VERSIONS: u8 = LEVEL_14;
+/// A delegated shared flow receives the new versions of its object. Leaders check the level of the delegate.
+pub const DELEGATED_VERSIONS: u8 = LEVEL_14;
 /// The cancellation or kill of a native flow spares the invocations that it only joined.
 pub const JOINED_CALLS: u8 = LEVEL_14;
 /// Results can belong to a life of their key. Nodes check this level before they request that.

@@ -1,7 +1,7 @@
 //! The trace context of invocations, and their spans.
 //!
 //! A sampled invocation carries a [`TraceContext`] in a request header, so the context follows it through the log,
-//! outboxes and loans. Span ids derive from that context. Any node can therefore name a parent span that another node
+//! outboxes and delegations. Span ids derive from that context. Any node can therefore name a parent span that another node
 //! reports later.
 //!
 //! The machine reports the spans of logged invocations as effects. The host reports those of turns, and the ingress

@@ -17,7 +17,7 @@
 //! |---|---|
 //! | disk | log batches, the shared log and its thread, disk health |
 //! | replicas | local replicas: leadership, read rounds, checkpoints, snapshots, divergence |
-//! | attempts | held attempts and turns, slots, memory budgets, loans, attempts that outlast a leadership |
+//! | attempts | held attempts and turns, slots, memory budgets, delegations, attempts that outlast a leadership |
 //! | requests | waiting callers, held reads, copies of retried requests |
 //! | handovers | planned moves of leaders, the active build, the phases of a stop |
 //! | peers | frames, messages to other drivers, status reports, cuts |
@@ -73,7 +73,8 @@ use crate::metrics::{Completions, DriverMetrics};
 use crate::schedule::Runner;
 use attempts::{AttemptBudgets, Attempts};
 pub(crate) use attempts::{
-    AttemptEvent, DrainingCommands, Lender, LentCollections, Loan, LoanEvent, SlotLimit, attempt_of,
+    AttemptEvent, DelegatedCollections, Delegation, DelegationEvent, DelegationSender, DrainingCommands, SlotLimit,
+    attempt_of,
 };
 use disk::{Disk, LogFetch, LogWriter};
 use due::Due;
@@ -116,8 +117,8 @@ pub struct Surroundings {
     pub frames: Option<Arc<dyn FrameSender>>,
     /// Sends snapshots to other nodes.
     pub snapshots: Option<SnapshotSender>,
-    /// Lends attempts to other nodes.
-    pub lender: Option<Lender>,
+    /// Delegates attempts to other nodes.
+    pub delegator: Option<DelegationSender>,
     /// Receives the states of cuts, if the node has an archive.
     pub unsaved: Option<Unsaved>,
     /// Publishes the services of deployments, if the node supports deployments.
@@ -165,7 +166,7 @@ impl Driver {
         surroundings: Surroundings,
         registry: &Registry,
     ) -> Result<Vec<Self>, Fatal> {
-        let Surroundings { events, host, cluster, frames, snapshots, lender, unsaved, deployments } = surroundings;
+        let Surroundings { events, host, cluster, frames, snapshots, delegator, unsaved, deployments } = surroundings;
         let Events { events, rooms, mail, siblings, activity, relayer } = events;
         let count = siblings.drivers();
         let now = Instant::now();
@@ -188,7 +189,7 @@ impl Driver {
                 host: HostQueue::new(host.clone()),
                 disk: Disk::new(log, index, cluster, metrics),
                 requests: Requests::new(Completions::new(registry, &activity)),
-                attempts: Attempts::new(&shared, index, registry, lender.clone()),
+                attempts: Attempts::new(&shared, index, registry, delegator.clone()),
                 handovers: Handovers::new(&shared),
                 peers: Peers::new(&shared, index, frames.clone(), unsaved.clone(), now),
                 due: Due::new(runner, &shared, index, now),
@@ -359,7 +360,7 @@ impl Driver {
         self.attempts.offer_turns(&self.replicas, &mut self.host)?;
         self.attempts.publish_crowding(&mut self.host);
         self.attempts.recover(&self.replicas, &mut self.host)?;
-        self.attempts.end_broken_loans(&mut self.replicas, &mut self.host)
+        self.attempts.end_broken_delegations(&mut self.replicas, &mut self.host)
     }
 
     /// Sleeps until an input arrives or work is due.
@@ -423,7 +424,7 @@ impl Driver {
         match event {
             Event::HostRequest(request) => requests.on_host_request(*request, replicas, attempts, host)?,
             Event::Query(query) => requests.on_query(*query, replicas, host)?,
-            Event::Loan(event) => attempts.on_loan_event(*event, replicas, host)?,
+            Event::Delegation(event) => attempts.on_delegation_event(*event, replicas, host)?,
             Event::Feed(id, request, responder) => drop(responder.send(replicas.feed(id, request))),
             Event::ReadLog(id, after, responder) => drop(responder.send(replicas.read_log(id, after, &self.disk)?)),
             Event::TrimAll(request, responder) => {
@@ -433,7 +434,7 @@ impl Driver {
             Event::SlotWait(id, responder) => drop(responder.send(attempts.awaited_limit(id))),
             Event::Rewrite(responder) => replicas.begin_rewrite(responder, &mut self.disk)?,
             Event::Retire(done) => {
-                attempts.stop_borrowing();
+                attempts.stop_accepting();
                 attempts.urge(Urgency::NoNewSteps, host);
                 self.handovers.retire(done);
                 // Report it at once, so that other nodes do not pick this one as a leader.
@@ -628,9 +629,9 @@ impl Driver {
                 host.push_for(object, |object| HostEvent::StillQueued { object, work });
             }
             Effect::Start { invocation } => attempts.push_due(invocation),
-            // The former leader that has lent the attempt forwards these events.
+            // The former leader that has delegated the attempt forwards these events.
             Effect::Notify { invocation, attempt, .. } | Effect::Appended { invocation, attempt }
-                if attempts.is_borrowed(invocation, attempt) => {}
+                if attempts.is_accepted(invocation, attempt) => {}
             // A shared flow must see its object at least as new as the result that it receives.
             Effect::Notify { invocation, attempt, index, entry } => {
                 attempts.refresh(invocation, replicas)?;

@@ -163,7 +163,7 @@ pub(crate) fn open_alone(
         cluster: cluster.clone(),
         frames: None,
         snapshots: None,
-        lender: None,
+        delegator: None,
         unsaved: None,
         deployments: None,
     };

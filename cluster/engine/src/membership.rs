@@ -57,7 +57,7 @@
 //!
 //! A newer build writes entries in the format that the oldest node can read.
 //!
-//! A leader that lacks a flow's code lends the attempt to a node that has it. The code runs there, and its commands go
+//! A leader that lacks a flow's code delegates the attempt to a node that has it. The code runs there, and its commands go
 //! through the leader's log (decision 0009). If no node has the code, the flow waits, and operators can see why.
 
 pub mod announce;

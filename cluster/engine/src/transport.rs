@@ -1,6 +1,6 @@
-//! Communication with other nodes: frames, requests, lent attempts and snapshots.
+//! Communication with other nodes: frames, requests, delegated attempts and snapshots.
 
-pub mod loan;
+pub mod delegation;
 pub mod transfer;
 
 use std::future::Future;

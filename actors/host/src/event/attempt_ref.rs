@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::StartAttempt;
 use crate::port::{HostRequest, Job};
 
-/// Delay before the attempt after a held one. Its leader may not know the hold, if it has lent the attempt.
+/// Delay before the attempt after a held one. Its leader may not know the hold, if it has delegated the attempt.
 const HELD_DELAY_MS: u64 = 250;
 
 /// Identifies a running attempt.

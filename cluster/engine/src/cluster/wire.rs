@@ -15,19 +15,21 @@ use prost::Message;
 
 mod backup;
 mod compaction;
+mod delegation;
 mod full;
 mod index;
 mod link;
-mod loan;
 mod quota;
 mod watch;
 
 pub use backup::{BackupStatus, LogMark, RangeStatus};
 pub(crate) use compaction::{CompactRound, RoundOutcome};
+pub(crate) use delegation::{
+    AttemptCommands, AttemptEvents, CodeStatus, DelegatedVersion, WireAttempt, WireAttemptEvent,
+};
 pub use full::FullStatus;
 pub(crate) use index::{DeclaredIndexes, PartitionScan};
 pub use link::{LinkReport, LinkStatus};
-pub(crate) use loan::{AttemptCommands, AttemptEvents, CodeStatus, LentVersion, WireAttempt, WireAttemptEvent};
 pub use quota::QuotaStatus;
 pub(crate) use watch::{ChangePoll, ChangePosition, ChangeReport};
 
@@ -305,13 +307,13 @@ pub(crate) enum PeerRequest {
     Rows(Rows),
     #[prost(message, tag = "8")]
     Save(Save),
-    /// Runs a lent attempt. The response follows when the attempt ends.
+    /// Runs a delegated attempt. The response follows when the attempt ends.
     #[prost(message, tag = "9")]
     Run(WireAttempt),
-    /// Delivers events to a lent attempt.
+    /// Delivers events to a delegated attempt.
     #[prost(message, tag = "10")]
     AttemptEvent(AttemptEvents),
-    /// Proposes the commands of a lent attempt.
+    /// Proposes the commands of a delegated attempt.
     #[prost(message, tag = "11")]
     AttemptCommands(AttemptCommands),
     /// Exchanges node addresses, including the sender's.

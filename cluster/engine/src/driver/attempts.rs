@@ -4,10 +4,10 @@
 //! whole node.
 
 mod budgets;
+mod delegations;
 mod finishing;
 mod held;
 mod limits;
-mod loans;
 mod memory;
 mod parts;
 mod shared;
@@ -38,12 +38,14 @@ use crate::cluster::Cluster;
 use crate::cluster::wire::CodeStatus;
 use crate::metrics::DriverMetrics;
 pub(super) use budgets::{AttemptBudgets, SharedBudgets};
+use delegations::Delegations;
+pub(crate) use delegations::{
+    AttemptEvent, DelegatedCollections, Delegation, DelegationEvent, DelegationSender, attempt_of,
+};
 use finishing::Finishing;
 pub(crate) use finishing::{DrainingCommands, Relayer};
 use held::HeldAttempts;
 pub(crate) use limits::SlotLimit;
-use loans::Loans;
-pub(crate) use loans::{AttemptEvent, Lender, LentCollections, Loan, LoanEvent, attempt_of};
 use parts::QueuedParts;
 use shared::SharedFlows;
 
@@ -82,17 +84,22 @@ pub(super) struct Attempts {
     lacks_memory: bool,
     /// The revision of the cluster's settings that set the memory of flows.
     meta_revision: u64,
-    loans: Loans,
+    delegations: Delegations,
     finishing: Finishing,
     shared_flows: SharedFlows,
     /// Cleared when the node begins to stop.
-    may_borrow: bool,
+    may_accept: bool,
     cluster: Cluster,
     metrics: Arc<DriverMetrics>,
 }
 
 impl Attempts {
-    pub(super) fn new(shared: &Shared, driver: DriverIndex, registry: &Registry, lender: Option<Lender>) -> Self {
+    pub(super) fn new(
+        shared: &Shared,
+        driver: DriverIndex,
+        registry: &Registry,
+        delegator: Option<DelegationSender>,
+    ) -> Self {
         let Shared { budgets, cluster, metrics, relayer, .. } = shared;
         Self {
             due: VecDeque::new(),
@@ -106,10 +113,10 @@ impl Attempts {
             recovered: 0,
             lacks_memory: false,
             meta_revision: 0,
-            loans: Loans::new(registry, lender, driver.count),
+            delegations: Delegations::new(registry, delegator, driver.count),
             finishing: Finishing::new(Arc::clone(relayer)),
             shared_flows: SharedFlows::default(),
-            may_borrow: true,
+            may_accept: true,
             cluster: cluster.clone(),
             metrics: Arc::clone(metrics),
         }
@@ -251,10 +258,10 @@ impl Attempts {
         if std::mem::replace(&mut self.recovered, abandoned) == abandoned {
             return Ok(());
         }
-        for attempt in self.draining().filter(|attempt| !self.loans.is_lent(attempt.id)) {
+        for attempt in self.draining().filter(|attempt| !self.delegations.is_delegated(attempt.id)) {
             host.push(attempt.id.partition_key, HostEvent::Recover(attempt.clone().into()));
         }
-        for id in self.started(|id| !self.loans.is_lent(id) && !self.is_draining(id)) {
+        for id in self.started(|id| !self.delegations.is_delegated(id) && !self.is_draining(id)) {
             let partition = replicas.partition_of(id.partition_key);
             if let Some(term) = replicas.leadership(partition)
                 && let Some(row) = check_read(partition, replicas.view(partition).get::<Invocations>(&id))?
@@ -306,7 +313,7 @@ impl Attempts {
             let has_memory = self.budgets.lock().memory.admit(&mut attempt);
             self.lacks_memory |= !has_memory;
             if has_memory {
-                self.run_or_lend(attempt, replicas, host)?;
+                self.run_or_delegate(attempt, replicas, host)?;
             }
         } else {
             self.end(invocation);
@@ -326,7 +333,7 @@ impl Attempts {
 
     /// Sends an event to the thread or the node that runs the attempt.
     pub(super) fn notify(&mut self, invocation: InvocationId, event: HostEvent, host: &mut HostQueue) {
-        if !self.loans.forward(invocation, &event) {
+        if !self.delegations.forward(invocation, &event) {
             host.push(invocation.partition_key, event);
         }
     }
@@ -335,7 +342,7 @@ impl Attempts {
     pub(super) fn end(&mut self, invocation: InvocationId) {
         self.held.remove(invocation);
         self.parts.remove(invocation);
-        self.loans.end(invocation);
+        self.delegations.end(invocation);
         self.finishing.end(invocation);
         self.shared_flows.end(invocation);
         let mut budgets = self.budgets.lock();
@@ -353,7 +360,7 @@ impl Attempts {
         self.held.abandon(is_lost);
         self.parts.abandon(is_lost);
         let is_dropped = |invocation| is_lost(invocation) && draining.binary_search(&invocation).is_err();
-        self.loans.abandon(is_dropped);
+        self.delegations.abandon(is_dropped);
         self.shared_flows.abandon(is_dropped);
         let mut budgets = self.budgets.lock();
         budgets.memory.forget(is_lost);
@@ -363,14 +370,14 @@ impl Attempts {
         draining
     }
 
-    /// Refuses further loans from other nodes.
-    pub(super) fn stop_borrowing(&mut self) {
-        self.may_borrow = false;
+    /// Refuses further delegations from other nodes.
+    pub(super) fn stop_accepting(&mut self) {
+        self.may_accept = false;
     }
 
     /// Returns the code versions that this node can run.
     pub(super) fn code(&self) -> Vec<CodeStatus> {
-        self.loans.code()
+        self.delegations.code()
     }
 
     pub(super) fn set_gauges(&self) {
@@ -378,7 +385,7 @@ impl Attempts {
         budgets.memory.set_gauges();
         metrics::gauge!("abide_flows_waiting_for_slots")
             .set(u32::try_from(budgets.limits.queued()).unwrap_or(u32::MAX));
-        budgets.borrowed[self.driver.number] = self.loans.borrowed();
-        self.metrics.set_attempts_borrowed(budgets.borrowed.iter().sum());
+        budgets.accepted[self.driver.number] = self.delegations.accepted();
+        self.metrics.set_attempts_borrowed(budgets.accepted.iter().sum());
     }
 }

@@ -9,7 +9,7 @@ use abide_partition::{ChangedRows, FeedRequest};
 use crossbeam_channel::{Receiver, Sender, TrySendError};
 use tokio::sync::oneshot;
 
-use super::attempts::{DrainingCommands, LoanEvent, Relayer, SlotLimit};
+use super::attempts::{DelegationEvent, DrainingCommands, Relayer, SlotLimit};
 use super::index::owner_of;
 use super::peers::{PeerInput, PeerQueues};
 use super::replicas::{LogPage, RewriteError, RewriteResponder, TrimDelay, TrimRequest};
@@ -24,7 +24,7 @@ pub(crate) enum Event {
     HostRequest(Box<HostRequest>),
     Query(Box<Query>),
     /// Concerns an attempt that runs on another node than its leader.
-    Loan(Box<LoanEvent>),
+    Delegation(Box<DelegationEvent>),
     /// Reads the change feed of a local replica.
     Feed(PartitionId, FeedRequest, oneshot::Sender<Option<ChangedRows>>),
     /// Reads the applied entries after an index, for the continuous backup.
@@ -124,8 +124,8 @@ impl DriverHandle {
         self.try_send(query.partition(), Event::Query(Box::new(query)))
     }
 
-    pub(crate) fn loan(&self, partition: PartitionId, event: LoanEvent) -> Result<(), Refusal> {
-        self.try_send(partition, Event::Loan(Box::new(event)))
+    pub(crate) fn delegation(&self, partition: PartitionId, event: DelegationEvent) -> Result<(), Refusal> {
+        self.try_send(partition, Event::Delegation(Box::new(event)))
     }
 
     /// The response is `None` if the feed is stopped or this node has no replica.
@@ -234,7 +234,7 @@ impl Port for DriverHandle {
             match event {
                 Event::HostRequest(request) => Box::new(Refused { request: *request, refusal }),
                 Event::Query(_)
-                | Event::Loan(_)
+                | Event::Delegation(_)
                 | Event::Feed(..)
                 | Event::ReadLog(..)
                 | Event::TrimAll(..)

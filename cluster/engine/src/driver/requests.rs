@@ -488,7 +488,7 @@ impl Requests {
 fn refuse_job(job: Job, leads: bool, attempts: &mut Attempts, host: &mut HostQueue) {
     match job {
         Job::Propose { waiter: Some(waiter), .. } => drop(waiter.responder.send(Err(Refusal::NotLeader))),
-        Job::Propose { body, waiter: None } => attempts.send_to_lender(body),
+        Job::Propose { body, waiter: None } => attempts.send_to_delegator(body),
         Job::Answer { call, .. } => call.refuse(Refusal::NotLeader),
         // The object is about to learn of the new leadership and then retries. A refusal could arrive after work of
         // that leadership and void it.

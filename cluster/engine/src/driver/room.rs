@@ -52,7 +52,7 @@ impl QueueRoom {
             Event::HostRequest(request) => {
                 matches!(request.job, Job::Propose { waiter: None, .. }).then_some(&self.stored)
             }
-            Event::Loan(_) => Some(&self.stored),
+            Event::Delegation(_) => Some(&self.stored),
             Event::Query(query) => match **query {
                 Query::Control { body: Body::Signal(_), .. } => None,
                 Query::Control { body: Body::Relay(_), .. } => Some(&self.stored),

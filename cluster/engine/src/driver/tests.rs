@@ -52,7 +52,7 @@ fn open_driver_with(
         cluster,
         frames,
         snapshots: None,
-        lender: None,
+        delegator: None,
         unsaved: None,
         deployments: None,
     };

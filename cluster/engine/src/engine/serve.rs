@@ -10,7 +10,7 @@ use abide_model::id::{InvocationId, PartitionId};
 use tokio::sync::oneshot;
 
 use super::route::is_read;
-use super::{Engine, loans};
+use super::{Engine, delegations};
 use crate::cluster::wire::{Forwarded, PeerRequest, PeerResponse, Proposal, WireAnswer, WireCompletion, WireRefusal};
 use crate::driver::{Query, SendCopy};
 use crate::request::ResultReceiver;
@@ -159,9 +159,11 @@ impl Engine {
             PeerRequest::HoldsChanged(order) => {
                 Box::pin(self.0.holds.follow(&order)).await.map(|()| PeerResponse::NoResult(true))
             }
-            PeerRequest::Run(attempt) => loans::serve_run(&self.0.router, attempt).await,
-            PeerRequest::AttemptEvent(events) => loans::serve_attempt_events(&self.0.router, events).await,
-            PeerRequest::AttemptCommands(commands) => loans::serve_attempt_commands(&self.0.router, commands).await,
+            PeerRequest::Run(attempt) => delegations::serve_run(&self.0.router, attempt).await,
+            PeerRequest::AttemptEvent(events) => delegations::serve_attempt_events(&self.0.router, events).await,
+            PeerRequest::AttemptCommands(commands) => {
+                delegations::serve_attempt_commands(&self.0.router, commands).await
+            }
             // `PeerService` handles these itself.
             PeerRequest::Join(_) | PeerRequest::Meet(_) => Err(Refusal::NotFound),
         };

@@ -33,7 +33,7 @@ use abide_engine::membership::join;
 use abide_engine::membership::join::{Callers, ClusterSearch, LISTEN_TIME, PartitionBuilds};
 use abide_engine::request::Retention;
 use abide_engine::transport::Transport;
-use abide_engine::transport::{loan, transfer};
+use abide_engine::transport::{delegation, transfer};
 use abide_engine::{clock, metrics, random};
 use abide_host::containment::Containment;
 use abide_host::locality::Locality;
@@ -344,7 +344,7 @@ fn open(
         cluster: cluster.clone(),
         frames: Some(Arc::new(transport.clone())),
         snapshots: Some(transfer::sender(runtimes.peers.handle().clone(), transport.clone())),
-        lender: Some(loan::over(transport.clone(), runtimes.listeners.handle().clone(), *node)),
+        delegator: Some(delegation::over(transport.clone(), runtimes.listeners.handle().clone(), *node)),
         unsaved: archive.as_ref().map(|(_, unsaved)| unsaved.clone()),
         deployments: Some(deployments.clone()),
     };

@@ -18,8 +18,8 @@ pub(crate) struct AttemptBudgets {
     pub(super) memory: AttemptMemory,
     /// By driver: the attempts that received a slot from another driver. The slots bound these lists.
     pub(super) granted: Vec<Vec<InvocationId>>,
-    /// By driver: the number of borrowed attempts.
-    pub(super) borrowed: Vec<usize>,
+    /// By driver: the number of accepted attempts.
+    pub(super) accepted: Vec<usize>,
     partitions: u32,
     wake: Box<dyn Fn(usize) + Send>,
 }
@@ -37,7 +37,7 @@ impl AttemptBudgets {
             limits: ConcurrencyLimits::new(settings.attempts, registry),
             memory: AttemptMemory::new(registry),
             granted: vec![Vec::new(); drivers],
-            borrowed: vec![0; drivers],
+            accepted: vec![0; drivers],
             partitions: settings.partitions,
             wake: Box::new(wake),
         }))

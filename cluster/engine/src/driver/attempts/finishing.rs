@@ -127,10 +127,10 @@ impl Attempts {
             return Ok(());
         }
         self.finishing.closed.insert(partition, Vec::new());
-        // An older build would misread the order for an attempt that it has borrowed.
-        let covers_lent = self.can_hand_over(replicas);
+        // An older build would misread the order for a delegated attempt.
+        let covers_delegated = self.can_hand_over(replicas);
         for id in self.started(|id| replicas.partition_of(id.partition_key) == partition) {
-            if (covers_lent || !self.loans.is_lent(id))
+            if (covers_delegated || !self.delegations.is_delegated(id))
                 && let Some(row) = check_read(partition, replicas.view(partition).get::<Invocations>(&id))?
                 && let Some(target) = row.target.as_ref().filter(|target| target.form() == Form::Flow)
                 && matches!(row.status, Some(Status::Running(_)))
@@ -174,11 +174,11 @@ impl Attempts {
         Ok(draining)
     }
 
-    /// Orders the listed attempts to end. If the node stops, that includes the borrowed ones.
+    /// Orders the listed attempts to end. If the node stops, that includes the accepted ones.
     pub(crate) fn urge(&mut self, urgency: Urgency, host: &mut HostQueue) {
         let listed = self.finishing.attempts.iter_mut().map(|(id, attempt)| (*id, &mut attempt.flow));
-        let borrowed = self.loans.borrowed_flows().filter(|_| urgency > Urgency::AtRest);
-        let events: Vec<_> = listed.chain(borrowed).filter_map(|(id, flow)| Some((id, flow.urge(urgency)?))).collect();
+        let accepted = self.delegations.accepted_flows().filter(|_| urgency > Urgency::AtRest);
+        let events: Vec<_> = listed.chain(accepted).filter_map(|(id, flow)| Some((id, flow.urge(urgency)?))).collect();
         for (id, event) in events {
             self.notify(id, event, host);
         }
@@ -295,6 +295,6 @@ impl Attempts {
     pub(crate) fn unfinished(&mut self) -> Vec<String> {
         let is_live = |attempt: &&FinishingAttempt| !matches!(attempt.path, CommandPath::Aborted);
         let listed = self.finishing.attempts.values().filter(is_live).map(|attempt| attempt.flow.handler.clone());
-        listed.chain(self.loans.borrowed_flows().map(|(_, flow)| flow.handler.clone())).collect()
+        listed.chain(self.delegations.accepted_flows().map(|(_, flow)| flow.handler.clone())).collect()
     }
 }

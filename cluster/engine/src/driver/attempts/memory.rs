@@ -15,7 +15,7 @@ use abide_model::quota::FLOW_MEMORY;
 use abide_sdk::Registry;
 use abide_sdk::attempt::{StoredJournal, Weight};
 
-use super::loans;
+use super::delegations;
 use crate::driver::load::journal;
 
 /// The budget of one deployment. A larger attempt runs alone.
@@ -86,7 +86,7 @@ impl AttemptMemory {
         // The attempt may be queued already, and must start only once.
         self.forget(|waiting| waiting == invocation);
         // Its argument is the first entry of its journal.
-        let bytes = loans::bytes(attempt).saturating_sub(attempt.work.input.len());
+        let bytes = delegations::bytes(attempt).saturating_sub(attempt.work.input.len());
         // Replay of a stored journal keeps the small entries, and about one large one.
         let kept = |stored: &StoredJournal| {
             stored.entries() as usize * (StoredJournal::KEPT_BYTES_MAX + journal::ENTRY_BYTES)

@@ -1,6 +1,6 @@
 //! Keeps the entries that shared flows read current.
 //!
-//! The driver sends a flow the newest version of its object before each event that can end a wait. A borrower of an
+//! The driver sends a flow the newest version of its object before each event that can end a wait. A delegate of an
 //! older build cannot receive one. Its attempt starts again, but only when it would use the old entries, because a
 //! restart aborts its running steps.
 
@@ -15,8 +15,8 @@ use abide_model::view::{ReadError, View as _};
 use abide_sdk::attempt::{LatestState, ObjectVersion, StateSender};
 use abide_storage::Overlay;
 
-use super::loans::{LentCollections, UnsentVersion};
-use crate::cluster::wire::LentVersion;
+use super::delegations::{DelegatedCollections, UnsentVersion};
+use crate::cluster::wire::DelegatedVersion;
 use crate::driver::load;
 
 /// The running attempts of shared flows.
@@ -32,19 +32,19 @@ struct SharedFlow {
 
 enum AttemptPlace {
     Local(StateSender),
-    Lent {
+    DelegatedAttempt {
         journal_len: u32,
         had_collections: bool,
-        borrower: BorrowerKind,
+        delegate: DelegateKind,
         unsent: UnsentVersion,
     },
-    /// The attempt is lent, and has received an event since its object changed.
+    /// The attempt is delegated, and has received an event since its object changed.
     Outdated,
 }
 
-/// Decides how a lent attempt learns of a change.
+/// Decides how a delegated attempt learns of a change.
 #[derive(Clone, Copy)]
-pub(super) enum BorrowerKind {
+pub(super) enum DelegateKind {
     WithReplica,
     WithoutReplica,
     OlderBuild,
@@ -66,22 +66,22 @@ impl SharedFlows {
     }
 
     /// Like [`SharedFlows::add_local`], for an attempt on another node.
-    pub(super) fn add_lent(
+    pub(super) fn add_delegated(
         &mut self,
         start: &StartAttempt,
         view: &Overlay,
-        collections: &LentCollections,
-        borrower: BorrowerKind,
+        collections: &DelegatedCollections,
+        delegate: DelegateKind,
     ) -> Result<(), ReadError> {
         let Some(object) = shared_object(start).cloned() else { return Ok(()) };
         let current = view.get::<Objects>(&object)?.unwrap_or_default().version();
         let has_current = !collections.in_replica || collections.version_min >= current.version;
         let version = has_current.then_some(current);
         let journal_len = u32::try_from(start.journal.len()).unwrap_or(u32::MAX);
-        let place = AttemptPlace::Lent {
+        let place = AttemptPlace::DelegatedAttempt {
             journal_len,
             had_collections: start.collections.is_some(),
-            borrower,
+            delegate,
             unsent: collections.unsent.clone(),
         };
         self.0.insert(start.work.id, SharedFlow { object, version, place });
@@ -109,14 +109,16 @@ impl SharedFlows {
                 sender.send(ObjectVersion { fields, collections });
                 flow.version = Some(row.version());
             }
-            AttemptPlace::Lent { had_collections: false, .. } if row.collections.is_empty() => {}
-            AttemptPlace::Lent { journal_len, had_collections, borrower, unsent } => {
+            AttemptPlace::DelegatedAttempt { had_collections: false, .. } if row.collections.is_empty() => {}
+            AttemptPlace::DelegatedAttempt { journal_len, had_collections, delegate, unsent } => {
                 *had_collections = true;
                 let current = row.version();
-                let version = match borrower {
-                    BorrowerKind::WithReplica => Some(LentVersion { applied: Some(applied), ..LentVersion::default() }),
-                    BorrowerKind::WithoutReplica => LentVersion::read(view, &flow.object, row.collections)?,
-                    BorrowerKind::OlderBuild => None,
+                let version = match delegate {
+                    DelegateKind::WithReplica => {
+                        Some(DelegatedVersion { applied: Some(applied), ..DelegatedVersion::default() })
+                    }
+                    DelegateKind::WithoutReplica => DelegatedVersion::read(view, &flow.object, row.collections)?,
+                    DelegateKind::OlderBuild => None,
                 };
                 if version.is_some() {
                     *unsent.lock() = version;
@@ -175,17 +177,17 @@ mod tests {
         Write { key: T::encode_key(key), op: WriteOp::Put(T::encode_value(value)) }
     }
 
-    /// Lends a flow at version 1 of its object, and sends it a result at `version`.
+    /// Delegates a flow at version 1 of its object, and sends it a result at `version`.
     fn after_result(version: u64) -> SharedFlows {
         let object = ObjectId { service: "Room".into(), key: "a".into() };
         let row = ObjectRow { state: Some(StateVersion { version, writer: 0 }), ..ObjectRow::default() };
         let invocation = InvocationRow { journal_len: 4, ..InvocationRow::default() };
         let mut view = Overlay::new(0, Arc::new(MemState::new()));
         view.apply(vec![put::<Objects>(&object, &row), put::<Invocations>(&ID, &invocation)]);
-        let place = AttemptPlace::Lent {
+        let place = AttemptPlace::DelegatedAttempt {
             journal_len: 1,
             had_collections: true,
-            borrower: BorrowerKind::OlderBuild,
+            delegate: DelegateKind::OlderBuild,
             unsent: Arc::default(),
         };
         let flow = SharedFlow { object, version: Some(StateVersion { version: 1, writer: 0 }), place };

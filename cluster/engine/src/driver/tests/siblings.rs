@@ -29,7 +29,7 @@ impl Siblings {
             cluster: cluster.clone(),
             frames: None,
             snapshots: None,
-            lender: None,
+            delegator: None,
             unsaved: Some(unsaved.clone()),
             deployments: None,
         };

@@ -39,7 +39,7 @@ use crate::membership::announce::announce_to_meta;
 use crate::membership::{controller, join};
 use crate::shutdown::Stop;
 use crate::tasks::Tasks;
-use crate::transport::{loan, transfer};
+use crate::transport::{delegation, transfer};
 
 /// The interval at which a driver polls its queues.
 const STEP: Duration = Duration::from_millis(1);
@@ -189,7 +189,11 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         cluster: cluster.clone(),
         frames: Some(Arc::clone(&peers) as Arc<dyn FrameSender>),
         snapshots: Some(sender(&world, node, &tasks)),
-        lender: Some(loan::lender(Tasks::from(tasks.clone()), Arc::clone(&peers) as Arc<dyn PeerRequester>, node)),
+        delegator: Some(delegation::delegator(
+            Tasks::from(tasks.clone()),
+            Arc::clone(&peers) as Arc<dyn PeerRequester>,
+            node,
+        )),
         unsaved: Some(unsaved.clone()),
         deployments: None,
     };

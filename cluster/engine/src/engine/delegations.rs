@@ -1,4 +1,4 @@
-//! Serves loan requests: runs borrowed attempts and receives the commands of lent ones.
+//! Serves delegation requests: runs accepted attempts and receives the commands of delegated ones.
 
 use abide_host::Refusal;
 use abide_model::id::{InvocationId, NodeId};
@@ -6,21 +6,21 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::route::RequestRouter;
 use crate::cluster::wire::{AttemptCommands, AttemptEvents, PeerResponse, WireAttempt};
-use crate::driver::{AttemptEvent, LentCollections, LoanEvent, attempt_of};
-use crate::transport::loan;
+use crate::driver::{AttemptEvent, DelegatedCollections, DelegationEvent, attempt_of};
+use crate::transport::delegation;
 
 /// Maximum number of an attempt's commands queued for the leader.
 const COMMANDS_MAX: usize = 4_096;
 
 /// Runs an attempt for a leader and responds when it ends. Drops the attempt if the leader stops waiting.
 pub(super) async fn serve_run(router: &RequestRouter, mut attempt: WireAttempt) -> Result<PeerResponse, Refusal> {
-    let lender = NodeId(attempt.lender);
+    let delegator = NodeId(attempt.delegator);
     let changes = std::mem::take(&mut attempt.collections);
-    let collections = LentCollections {
+    let collections = DelegatedCollections {
         changes,
         in_replica: attempt.entries_in_replica,
         version_min: attempt.replica_version_min,
-        ..LentCollections::default()
+        ..DelegatedCollections::default()
     };
     let start = attempt.read().ok_or(Refusal::NotFound)?;
     let peers = router.peers().ok_or(Refusal::NotLeader)?;
@@ -28,8 +28,10 @@ pub(super) async fn serve_run(router: &RequestRouter, mut attempt: WireAttempt) 
     let partition = start.partition;
     let number = start.attempt;
     let (sender, commands) = mpsc::channel(COMMANDS_MAX);
-    router.driver().loan(partition, LoanEvent::Borrow { start: Box::new(start), collections, commands: sender })?;
-    loan::forward_commands(&*peers.requester, lender, partition, id, number, commands).await;
+    router
+        .driver()
+        .delegation(partition, DelegationEvent::Accept { start: Box::new(start), collections, commands: sender })?;
+    delegation::forward_commands(&*peers.requester, delegator, partition, id, number, commands).await;
     Ok(PeerResponse::Noted(true))
 }
 
@@ -45,8 +47,8 @@ pub(super) async fn serve_attempt_events(
     };
     let events = batch.events.into_iter().map(read).collect();
     let (responder, noted) = oneshot::channel();
-    let event = LoanEvent::AttemptEvent { id, attempt: batch.attempt, events, version: batch.version, responder };
-    router.driver().loan(router.partition(id), event)?;
+    let event = DelegationEvent::AttemptEvent { id, attempt: batch.attempt, events, version: batch.version, responder };
+    router.driver().delegation(router.partition(id), event)?;
     noted.await.unwrap_or(Err(Refusal::NotFound))?;
     Ok(PeerResponse::Noted(true))
 }
@@ -64,8 +66,8 @@ pub(super) async fn serve_attempt_commands(
         bodies.push(body);
     }
     let (responder, noted) = oneshot::channel();
-    let event = LoanEvent::AttemptCommands { id, attempt: batch.attempt, bodies, responder };
-    router.driver().loan(router.partition(id), event)?;
+    let event = DelegationEvent::AttemptCommands { id, attempt: batch.attempt, bodies, responder };
+    router.driver().delegation(router.partition(id), event)?;
     noted.await.unwrap_or(Err(Refusal::NotFound))?;
     Ok(PeerResponse::Noted(true))
 }

@@ -1,4 +1,4 @@
-//! Messages between a leader and the node that runs an attempt for it ([`crate::transport::loan`]).
+//! Messages between a leader and the node that runs an attempt for it ([`crate::transport::delegation`]).
 
 use std::collections::BTreeMap;
 
@@ -26,12 +26,12 @@ pub struct CodeStatus {
     pub current: bool,
 }
 
-/// An attempt with all inputs that the borrower needs.
+/// An attempt with all inputs that the delegate needs.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct WireAttempt {
     /// The node that leads its partition.
     #[prost(uint32, tag = "1")]
-    pub(crate) lender: u32,
+    pub(crate) delegator: u32,
     #[prost(uint32, tag = "2")]
     pub(crate) partition: u32,
     #[prost(bytes = "bytes", tag = "3")]
@@ -68,7 +68,7 @@ pub(crate) struct WireAttempt {
     /// them.
     #[prost(message, repeated, tag = "17")]
     pub(crate) collections: Vec<CollectionChange>,
-    /// Whether `collections` omits the entries, which the borrower reads from its own replica.
+    /// Whether `collections` omits the entries, which the delegate reads from its own replica.
     #[prost(bool, tag = "18")]
     pub(crate) entries_in_replica: bool,
     /// The oldest version of the object that a shared flow accepts from that replica.
@@ -90,13 +90,13 @@ pub(crate) struct AttemptEvents {
     #[prost(message, repeated, tag = "3")]
     pub(crate) events: Vec<WireAttemptEvent>,
     #[prost(message, optional, tag = "4")]
-    pub(crate) version: Option<LentVersion>,
+    pub(crate) version: Option<DelegatedVersion>,
 }
 
 /// A new version of a shared flow's object. The flow must have it before it receives further events.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct LentVersion {
-    /// Replaces the other fields if the borrower has a replica: the log index which that replica must have applied.
+pub(crate) struct DelegatedVersion {
+    /// Replaces the other fields if the delegate has a replica: the log index which that replica must have applied.
     #[prost(uint64, optional, tag = "1")]
     pub(crate) applied: Option<u64>,
     #[prost(btree_map = "string, bytes", tag = "2")]
@@ -117,7 +117,7 @@ pub(crate) struct WireAttemptEvent {
     pub(crate) urgency: Option<i32>,
 }
 
-/// Commands of a lent attempt, for the log of its partition.
+/// Commands of a delegated attempt, for the log of its partition.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct AttemptCommands {
     #[prost(uint32, tag = "1")]
@@ -131,13 +131,13 @@ pub(crate) struct AttemptCommands {
 }
 
 impl WireAttempt {
-    pub(crate) fn new(lender: NodeId, start: StartAttempt) -> Self {
+    pub(crate) fn new(delegator: NodeId, start: StartAttempt) -> Self {
         // The object is derived from the target. The idempotency key is omitted: only deployments need it, and every
         // node reaches them directly.
         let StartAttempt { partition, work, term, attempt, version, failures, journal, fields, .. } = start;
         let Work { id, target, input, headers, failures: work_failures, incarnation, awaited } = work;
         Self {
-            lender: lender.0,
+            delegator: delegator.0,
             partition: partition.0,
             id: Bytes::copy_from_slice(&id.to_bytes()),
             target: Some(target),
@@ -256,14 +256,14 @@ mod tests {
         };
         let wire = WireAttempt::new(NodeId(2), start.clone());
         let read: WireAttempt = codec::decode("an attempt", &codec::encode(&wire)).unwrap();
-        assert_eq!((read.lender, read.read()), (2, Some(start)));
+        assert_eq!((read.delegator, read.read()), (2, Some(start)));
         assert_eq!(WireAttempt::default().read(), None);
     }
 
     #[test]
-    fn loan_messages_are_golden() {
+    fn delegation_messages_are_golden() {
         let wire = WireAttempt {
-            lender: 1,
+            delegator: 1,
             partition: 2,
             term: 3,
             attempt: 4,

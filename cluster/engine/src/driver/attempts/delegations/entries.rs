@@ -1,7 +1,7 @@
-//! Gives a lent attempt the entries of its object's collections.
+//! Gives a delegated attempt the entries of its object's collections.
 //!
-//! Handlers read entries synchronously, so a borrower cannot fetch them from the leader on demand. Small collections
-//! travel with the attempt. For large ones, the borrower reads its own replica once that has the same entries.
+//! Handlers read entries synchronously, so a delegate cannot fetch them from the leader on demand. Small collections
+//! travel with the attempt. For large ones, the delegate reads its own replica once that has the same entries.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -21,8 +21,8 @@ use abide_storage::Overlay;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{LOAN_BYTES_MAX, bytes};
-use crate::cluster::wire::LentVersion;
+use super::{DELEGATION_BYTES_MAX, bytes};
+use crate::cluster::wire::DelegatedVersion;
 use crate::driver::load;
 
 /// Bytes of entries up to which they travel even to a node with a replica, which may lag.
@@ -30,34 +30,37 @@ const ALWAYS_SENT_BYTES_MAX: u64 = 64 << 10;
 /// Bytes that a request needs for an entry beside its key and value, at most.
 const ENTRY_OVERHEAD_BYTES: u64 = 16;
 
-/// The collections of a lent attempt's object.
+/// The collections of a delegated attempt's object.
 #[derive(Default)]
-pub(crate) struct LentCollections {
+pub(crate) struct DelegatedCollections {
     /// Each collection as the change that would create it.
     pub(crate) changes: Vec<CollectionChange>,
-    /// Whether the changes omit their entries, because the borrower has a replica.
+    /// Whether the changes omit their entries, because the delegate has a replica.
     pub(crate) in_replica: bool,
     /// The oldest version of the object that a shared flow accepts from that replica.
     pub(crate) version_min: u64,
     pub(crate) unsent: UnsentVersion,
 }
 
-/// The version that travels with the next events. A newer one replaces it, so a slow borrower causes no backlog.
-pub(crate) type UnsentVersion = Arc<Mutex<Option<LentVersion>>>;
+/// The version that travels with the next events. A newer one replaces it, so a slow delegate causes no backlog.
+pub(crate) type UnsentVersion = Arc<Mutex<Option<DelegatedVersion>>>;
 
-impl LentVersion {
-    /// Copies an object for a borrower without a replica. Returns `None` if it is too large.
+impl DelegatedVersion {
+    /// Copies an object for a delegate without a replica. Returns `None` if it is too large.
     pub(crate) fn read(view: &Overlay, object: &ObjectId, rows: Vec<CollectionRow>) -> Result<Option<Self>, ReadError> {
         let (fields, stored) = load::state(view, object, false)?;
-        if size(&rows) + fields.values().map(|value| value.len() as u64).sum::<u64>() > LOAN_BYTES_MAX as u64 {
+        if size(&rows) + fields.values().map(|value| value.len() as u64).sum::<u64>() > DELEGATION_BYTES_MAX as u64 {
             return Ok(None);
         }
         Ok(Some(Self { applied: None, fields, collections: changes(rows, stored.as_ref())? }))
     }
 
     pub(super) fn into_received(self, object: ObjectId) -> ObjectVersion {
-        let lent = LentCollections { changes: self.collections, ..LentCollections::default() };
-        ObjectVersion { fields: self.fields, collections: (!lent.changes.is_empty()).then(|| lent.into_stored(object)) }
+        let delegated = DelegatedCollections { changes: self.collections, ..DelegatedCollections::default() };
+        ObjectVersion {
+            fields: self.fields,
+            collections: (!delegated.changes.is_empty()).then(|| delegated.into_stored(object)),
+        }
     }
 }
 
@@ -84,8 +87,8 @@ fn changes(rows: Vec<CollectionRow>, stored: Option<&StoredCollections>) -> Resu
     Ok(changes)
 }
 
-impl LentCollections {
-    /// Reads the collections on the leader. Returns `None` if they are too large for a borrower without a replica.
+impl DelegatedCollections {
+    /// Reads the collections on the leader. Returns `None` if they are too large for a delegate without a replica.
     pub(super) fn read(view: &dyn RawView, start: &StartAttempt, has_replica: bool) -> Result<Option<Self>, ReadError> {
         let (Some(object), Some(stored)) = (&start.object, &start.collections) else {
             return Ok(Some(Self::default()));
@@ -96,7 +99,7 @@ impl LentCollections {
         let version_min = if start.attempt % 2 == 1 { row.version().version } else { 0 };
         let rows = row.collections;
         let size = size(&rows);
-        let fits = size + bytes(start) as u64 <= LOAN_BYTES_MAX as u64;
+        let fits = size + bytes(start) as u64 <= DELEGATION_BYTES_MAX as u64;
         let in_replica = has_replica && (size > ALWAYS_SENT_BYTES_MAX || !fits);
         if !in_replica && !fits {
             return Ok(None);
@@ -105,7 +108,7 @@ impl LentCollections {
         Ok(Some(Self { changes, in_replica, version_min, ..Self::default() }))
     }
 
-    /// Connects a borrowed attempt to its entries. Returns `false` if it needs `replica`, and that is missing or lags.
+    /// Connects an accepted attempt to its entries. Returns `false` if it needs `replica`, and that is missing or lags.
     pub(super) fn attach(self, start: &mut StartAttempt, replica: Option<&Overlay>) -> Result<bool, ReadError> {
         let Some(object) = start.object.clone().filter(|_| !self.changes.is_empty()) else { return Ok(true) };
         start.collections = match replica {
@@ -199,9 +202,9 @@ mod tests {
             Write { key: Objects::encode_key(&object), op: WriteOp::Put(row) },
             Write { key: row_key(&object, rows[0].id, b"k"), op: WriteOp::Put(entry) },
         ]);
-        let large = CollectionRow { bytes: LOAN_BYTES_MAX as u64 + 1, ..CollectionRow::default() };
-        assert_eq!(LentVersion::read(&view, &object, vec![large]).unwrap(), None);
-        let received = LentVersion::read(&view, &object, rows.clone()).unwrap().unwrap().into_received(object);
+        let large = CollectionRow { bytes: DELEGATION_BYTES_MAX as u64 + 1, ..CollectionRow::default() };
+        assert_eq!(DelegatedVersion::read(&view, &object, vec![large]).unwrap(), None);
+        let received = DelegatedVersion::read(&view, &object, rows.clone()).unwrap().unwrap().into_received(object);
         let entries = changes(rows, received.collections.as_ref()).unwrap().remove(0).entries;
         assert_eq!(entries, [EntryChange { key: "k".into(), value: Some("7".into()) }]);
     }

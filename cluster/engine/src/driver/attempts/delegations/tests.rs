@@ -1,4 +1,4 @@
-//! Tests which node runs an attempt and when a loan ends.
+//! Tests which node runs an attempt and when a delegation ends.
 
 use std::sync::Mutex;
 
@@ -83,15 +83,15 @@ fn start(unique: u128, version: Option<&str>, form: Form) -> StartAttempt {
     }
 }
 
-/// The loans made so far, each with its borrower.
-type SentLoans = Arc<Mutex<Vec<(NodeId, Loan)>>>;
+/// The delegations made so far, each with its delegate.
+type SentDelegations = Arc<Mutex<Vec<(NodeId, Delegation)>>>;
 
-/// Creates the loans of node 1 and a record of those that it sends.
-fn loans() -> (Loans, SentLoans) {
-    let lent = Arc::new(Mutex::new(Vec::new()));
-    let into = Arc::clone(&lent);
-    let lender: Lender = Arc::new(move |node, loan| into.lock().unwrap().push((node, loan)));
-    (Loans::new(&registry(), Some(lender), 1), lent)
+/// Creates the delegations of node 1 and a record of those that it sends.
+fn delegations() -> (Delegations, SentDelegations) {
+    let delegated = Arc::new(Mutex::new(Vec::new()));
+    let into = Arc::clone(&delegated);
+    let delegator: DelegationSender = Arc::new(move |node, delegation| into.lock().unwrap().push((node, delegation)));
+    (Delegations::new(&registry(), Some(delegator), 1), delegated)
 }
 
 fn report(cluster: &Cluster, node: NodeId, version: &str, current: bool, stopping: bool) {
@@ -100,10 +100,10 @@ fn report(cluster: &Cluster, node: NodeId, version: &str, current: bool, stoppin
 }
 
 #[tokio::test(start_paused = true)]
-async fn attempt_is_lent_only_if_its_code_is_missing_here() {
-    let (loans, _) = loans();
+async fn attempt_is_delegated_only_if_its_code_is_missing_here() {
+    let (delegations, _) = delegations();
     let cluster = Cluster::new(NodeId(1));
-    let elsewhere = |version, form| loans.choose_borrower(&cluster, &start(7, version, form));
+    let elsewhere = |version, form| delegations.choose_delegate(&cluster, &start(7, version, form));
     assert_eq!(elsewhere(Some("1"), Form::Flow), None, "no node has the code");
     report(&cluster, OTHER, "1", true, false);
     assert_eq!(elsewhere(Some("1"), Form::Flow), Some(OTHER));
@@ -112,12 +112,12 @@ async fn attempt_is_lent_only_if_its_code_is_missing_here() {
     }
     assert_eq!(elsewhere(Some("4"), Form::Flow), None);
     assert_eq!(elsewhere(Some("1"), Form::Turn), None, "turns are not pinned");
-    let entry = JournalRow { payload: vec![0; LOAN_BYTES_MAX].into(), ..JournalRow::default() };
+    let entry = JournalRow { payload: vec![0; DELEGATION_BYTES_MAX].into(), ..JournalRow::default() };
     let large = StartAttempt { journal: vec![entry], ..start(7, Some("1"), Form::Flow) };
-    assert_eq!(loans.choose_borrower(&cluster, &large), None, "no request has room for it");
+    assert_eq!(delegations.choose_delegate(&cluster, &large), None, "no request has room for it");
     // Two candidates share the work.
     report(&cluster, NodeId(3), "1", false, false);
-    let to = |unique| loans.choose_borrower(&cluster, &start(unique, Some("1"), Form::Flow));
+    let to = |unique| delegations.choose_delegate(&cluster, &start(unique, Some("1"), Form::Flow));
     assert_eq!((to(0), to(1), to(2)), (Some(OTHER), Some(NodeId(3)), Some(OTHER)));
     report(&cluster, OTHER, "1", true, true);
     assert_eq!(to(0), Some(NodeId(3)), "the other one is stopping");
@@ -129,115 +129,127 @@ async fn attempt_is_lent_only_if_its_code_is_missing_here() {
 }
 
 #[tokio::test]
-async fn unpinned_attempt_needs_the_borrowers_current_version() {
+async fn unpinned_attempt_needs_the_delegates_current_version() {
     let cluster = Cluster::new(NodeId(1));
-    let lender: Lender = Arc::new(|_, _| ());
-    let loans = Loans::new(&Registry::builder().build(), Some(lender), 1);
+    let delegator: DelegationSender = Arc::new(|_, _| ());
+    let delegations = Delegations::new(&Registry::builder().build(), Some(delegator), 1);
     report(&cluster, OTHER, "1", false, false);
     assert_eq!(
-        loans.choose_borrower(&cluster, &start(0, None, Form::Flow)),
+        delegations.choose_delegate(&cluster, &start(0, None, Form::Flow)),
         None,
         "it is kept there for old flows only"
     );
     report(&cluster, OTHER, "1", true, false);
-    assert_eq!(loans.choose_borrower(&cluster, &start(0, None, Form::Flow)), Some(OTHER));
-    let alone = Loans::new(&Registry::builder().build(), None, 1);
-    assert_eq!(alone.choose_borrower(&cluster, &start(0, None, Form::Flow)), None);
+    assert_eq!(delegations.choose_delegate(&cluster, &start(0, None, Form::Flow)), Some(OTHER));
+    let alone = Delegations::new(&Registry::builder().build(), None, 1);
+    assert_eq!(alone.choose_delegate(&cluster, &start(0, None, Form::Flow)), None);
 }
 
 #[test]
-fn loans_per_borrower_are_limited() {
-    let (mut loans, _lent) = loans();
+fn delegations_per_delegate_are_limited() {
+    let (mut delegations, _delegated) = delegations();
     let cluster = Cluster::new(NodeId(1));
     report(&cluster, OTHER, "1", true, false);
-    for unique in 0..LENT_MAX as u128 {
+    for unique in 0..DELEGATED_MAX as u128 {
         let start = start(unique, Some("1"), Form::Flow);
-        assert_eq!(loans.choose_borrower(&cluster, &start), Some(OTHER));
-        loans.lend(OTHER, start, LentCollections::default());
+        assert_eq!(delegations.choose_delegate(&cluster, &start), Some(OTHER));
+        delegations.delegate(OTHER, start, DelegatedCollections::default());
     }
     let next = start(u128::MAX, Some("1"), Form::Flow);
-    assert_eq!(loans.choose_borrower(&cluster, &next), None);
-    loans.end(id(0));
-    assert_eq!(loans.choose_borrower(&cluster, &next), Some(OTHER));
+    assert_eq!(delegations.choose_delegate(&cluster, &next), None);
+    delegations.end(id(0));
+    assert_eq!(delegations.choose_delegate(&cluster, &next), Some(OTHER));
 }
 
 #[test]
-fn events_of_a_lent_attempt_reach_its_borrower() {
-    let (mut loans, lent) = loans();
-    loans.lend(OTHER, start(7, Some("1"), Form::Flow), LentCollections::default());
+fn events_of_a_delegated_attempt_reach_its_delegate() {
+    let (mut delegations, delegated) = delegations();
+    delegations.delegate(OTHER, start(7, Some("1"), Form::Flow), DelegatedCollections::default());
     let durable = |attempt| HostEvent::Appended { invocation: id(7), attempt };
-    assert!(loans.forward(id(7), &durable(2)));
-    assert!(loans.forward(id(7), &durable(1)), "events of an earlier attempt are dropped");
-    assert!(!loans.forward(id(7), &HostEvent::Abort { invocation: id(7), object: None }), "the local object needs it");
-    assert!(!loans.forward(id(8), &durable(2)));
-    let (to, mut loan) = lent.lock().unwrap().pop().unwrap();
-    assert_eq!((to, loan.events.try_recv(), loan.events.try_recv().is_err()), (OTHER, Ok(AttemptEvent::Durable), true));
-    loans.end(id(7));
-    assert!(loan.events.is_closed(), "the closed channel stops the borrower");
-    assert!(loans.take_broken().0.is_empty(), "an attempt that is over needs no other");
+    assert!(delegations.forward(id(7), &durable(2)));
+    assert!(delegations.forward(id(7), &durable(1)), "events of an earlier attempt are dropped");
+    assert!(
+        !delegations.forward(id(7), &HostEvent::Abort { invocation: id(7), object: None }),
+        "the local object needs it"
+    );
+    assert!(!delegations.forward(id(8), &durable(2)));
+    let (to, mut delegation) = delegated.lock().unwrap().pop().unwrap();
+    assert_eq!(
+        (to, delegation.events.try_recv(), delegation.events.try_recv().is_err()),
+        (OTHER, Ok(AttemptEvent::Durable), true)
+    );
+    delegations.end(id(7));
+    assert!(delegation.events.is_closed(), "the closed channel stops the delegate");
+    assert!(delegations.take_broken().0.is_empty(), "an attempt that is over needs no other");
 }
 
 #[test]
-fn closed_or_full_channel_breaks_the_loan() {
-    let (mut loans, lent) = loans();
+fn closed_or_full_channel_breaks_the_delegation() {
+    let (mut delegations, delegated) = delegations();
     for unique in [1, 2, 3] {
-        loans.lend(OTHER, start(unique, Some("1"), Form::Flow), LentCollections::default());
+        delegations.delegate(OTHER, start(unique, Some("1"), Form::Flow), DelegatedCollections::default());
     }
-    let mut carried = std::mem::take(&mut *lent.lock().unwrap());
-    assert!(loans.take_broken().0.is_empty());
+    let mut carried = std::mem::take(&mut *delegated.lock().unwrap());
+    assert!(delegations.take_broken().0.is_empty());
     drop(carried.remove(0));
     for _ in 0..=QUEUED_MAX {
-        loans.forward(id(2), &HostEvent::Appended { invocation: id(2), attempt: 2 });
+        delegations.forward(id(2), &HostEvent::Appended { invocation: id(2), attempt: 2 });
     }
-    let (broken, _) = loans.take_broken();
-    let broken: Vec<_> = broken.iter().map(|(id, lent)| (id.unique, lent.to, lent.term, lent.attempt)).collect();
+    let (broken, _) = delegations.take_broken();
+    let broken: Vec<_> =
+        broken.iter().map(|(id, delegated)| (id.unique, delegated.to, delegated.term, delegated.attempt)).collect();
     assert_eq!(broken, [(1, OTHER, 5, 2), (2, OTHER, 5, 2)]);
-    assert!(loans.take_broken().0.is_empty(), "each is reported once");
-    loans.abandon(|_| true);
-    assert!(carried.iter().all(|(_, loan)| loan.events.is_closed()));
+    assert!(delegations.take_broken().0.is_empty(), "each is reported once");
+    delegations.abandon(|_| true);
+    assert!(carried.iter().all(|(_, delegation)| delegation.events.is_closed()));
 }
 
 #[test]
 fn failure_of_a_recalled_attempt_names_its_cause_and_remedy() {
-    let (mut loans, lent) = loans();
+    let (mut delegations, delegated) = delegations();
     for unique in [1, 2] {
-        loans.lend(OTHER, start(unique, Some("1"), Form::Flow), LentCollections::default());
+        delegations.delegate(OTHER, start(unique, Some("1"), Form::Flow), DelegatedCollections::default());
     }
-    loans.recall(id(1));
-    lent.lock().unwrap().clear();
-    let (broken, _) = loans.take_broken();
-    let texts: Vec<_> = broken.iter().map(|(_, loan)| loan.failure(PartitionId(3)).message).collect();
+    delegations.recall(id(1));
+    delegated.lock().unwrap().clear();
+    let (broken, _) = delegations.take_broken();
+    let texts: Vec<_> = broken.iter().map(|(_, delegation)| delegation.failure(PartitionId(3)).message).collect();
     assert!(texts[0].contains("aborts its running steps"), "{texts:?}");
     assert!(texts[0].contains("`abide cluster leader pin p3 n2`"), "{texts:?}");
     assert!(texts[1].contains("let go of it"), "{texts:?}");
 }
 
-fn borrowed(unique: u128, attempt: u32, commands: mpsc::Sender<Body>) -> Borrowed {
+fn accepted(unique: u128, attempt: u32, commands: mpsc::Sender<Body>) -> AcceptedAttempt {
     let reference = AttemptRef::of_row(PartitionId(0), 1, id(unique), &InvocationRow::default());
-    Borrowed { attempt, flow: RunningFlow::new(reference, &Target::default()), commands: Some(commands), shared: None }
+    AcceptedAttempt {
+        attempt,
+        flow: RunningFlow::new(reference, &Target::default()),
+        commands: Some(commands),
+        shared: None,
+    }
 }
 
 #[test]
-fn commands_of_a_borrowed_attempt_reach_its_lender() {
-    let (mut loans, _) = loans();
+fn commands_of_a_accepted_attempt_reach_its_delegator() {
+    let (mut delegations, _) = delegations();
     let (sender, mut commands) = mpsc::channel(1);
-    loans.borrowed.insert(id(7), borrowed(7, 2, sender));
+    delegations.accepted.insert(id(7), accepted(7, 2, sender));
     let append = |unique, attempt| {
         let id = Bytes::copy_from_slice(&id(unique).to_bytes());
         Body::Append(Append { id, attempt, ..Append::default() })
     };
     for (unique, attempt) in [(7, 1), (8, 2), (7, 2)] {
-        loans.send_to_lender(append(unique, attempt));
+        delegations.send_to_delegator(append(unique, attempt));
     }
     assert_eq!((commands.try_recv(), commands.try_recv().is_err()), (Ok(append(7, 2)), true));
-    assert_eq!(loans.take_broken().1, []);
-    loans.send_to_lender(append(7, 2));
-    loans.send_to_lender(append(7, 2));
-    assert_eq!(loans.take_broken().1, [id(7)], "the channel is full");
+    assert_eq!(delegations.take_broken().1, []);
+    delegations.send_to_delegator(append(7, 2));
+    delegations.send_to_delegator(append(7, 2));
+    assert_eq!(delegations.take_broken().1, [id(7)], "the channel is full");
     let (sender, commands) = mpsc::channel(1);
-    loans.borrowed.insert(id(9), borrowed(9, 1, sender));
+    delegations.accepted.insert(id(9), accepted(9, 1, sender));
     drop(commands);
-    assert_eq!((loans.take_broken().1, loans.borrowed()), (vec![id(9)], 0));
+    assert_eq!((delegations.take_broken().1, delegations.accepted()), (vec![id(9)], 0));
 }
 
 #[test]

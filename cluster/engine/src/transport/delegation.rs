@@ -1,7 +1,7 @@
-//! Transports lent attempts, their commands and their notifications. [`crate::driver`] decides where an attempt runs.
+//! Transports delegated attempts, their commands and their notifications. [`crate::driver`] decides where an attempt runs.
 //!
-//! A loan has two tasks, and closing the connection ends both. The leader's task sends the request to run the attempt,
-//! which stays open until the attempt ends. Meanwhile it forwards events from the log. The borrower's task forwards the
+//! A delegation has two tasks, and closing the connection ends both. The leader's task sends the request to run the attempt,
+//! which stays open until the attempt ends. Meanwhile it forwards events from the log. The delegate's task forwards the
 //! attempt's commands. Each task sends one batch at a time to preserve order.
 
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use tokio::time::Instant;
 
 use super::Transport;
 use crate::cluster::wire::{
-    AttemptCommands, AttemptEvents, LentVersion, PeerRequest, PeerResponse, Request, WireAttempt, WireAttemptEvent,
+    AttemptCommands, AttemptEvents, DelegatedVersion, PeerRequest, PeerResponse, Request, WireAttempt, WireAttemptEvent,
 };
 use crate::cluster::{PeerRequester, RequestFailure};
-use crate::driver::{AttemptEvent, Lender, Loan};
+use crate::driver::{AttemptEvent, Delegation, DelegationSender};
 use crate::tasks::Tasks;
 
 /// An attempt may take as long as its flow.
@@ -34,13 +34,13 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Bytes after which a batch is closed.
 const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
 
-/// Creates the lender that sends attempts of `node` to other nodes over `transport`.
-pub fn over(transport: Transport, runtime: Handle, node: NodeId) -> Lender {
-    lender(runtime.into(), Arc::new(transport), node)
+/// Creates the delegator that sends attempts of `node` to other nodes over `transport`.
+pub fn over(transport: Transport, runtime: Handle, node: NodeId) -> DelegationSender {
+    delegator(runtime.into(), Arc::new(transport), node)
 }
 
-pub(crate) fn lender(runtime: Tasks, requester: Arc<dyn PeerRequester>, node: NodeId) -> Lender {
-    Arc::new(move |to, Loan { start, collections, mut events }| {
+pub(crate) fn delegator(runtime: Tasks, requester: Arc<dyn PeerRequester>, node: NodeId) -> DelegationSender {
+    Arc::new(move |to, Delegation { start, collections, mut events }| {
         let requester = Arc::clone(&requester);
         let id = start.work.id;
         let attempt = start.attempt;
@@ -56,7 +56,7 @@ pub(crate) fn lender(runtime: Tasks, requester: Arc<dyn PeerRequester>, node: No
                 biased;
                 ended = requester.request(to, run, RUN_TIMEOUT) => {
                     if let Err(error) = ended {
-                        tracing::warn!(invocation = %id, node = %to, %error, "lost a lent attempt");
+                        tracing::warn!(invocation = %id, node = %to, %error, "lost a delegated attempt");
                     }
                 }
                 () = forward_events(&*requester, to, id, attempt, &mut events, || collections.unsent.lock().take()) => {}
@@ -65,14 +65,14 @@ pub(crate) fn lender(runtime: Tasks, requester: Arc<dyn PeerRequester>, node: No
     })
 }
 
-/// Forwards events until the attempt ends or its borrower refuses them.
+/// Forwards events until the attempt ends or its delegate refuses them.
 async fn forward_events(
     requester: &dyn PeerRequester,
     to: NodeId,
     id: InvocationId,
     attempt: u32,
     events: &mut mpsc::Receiver<AttemptEvent>,
-    take_version: impl Fn() -> Option<LentVersion>,
+    take_version: impl Fn() -> Option<DelegatedVersion>,
 ) {
     let mut early = EARLY_RETRIES_MAX;
     while let Some(batch) = gather(events, wire_event).await {
@@ -119,10 +119,10 @@ fn wire_event(event: AttemptEvent) -> (WireAttemptEvent, usize) {
     }
 }
 
-/// Forwards a borrowed attempt's commands until either side ends it.
+/// Forwards an accepted attempt's commands until either side ends it.
 pub(crate) async fn forward_commands(
     requester: &dyn PeerRequester,
-    lender: NodeId,
+    delegator: NodeId,
     partition: PartitionId,
     id: InvocationId,
     attempt: u32,
@@ -138,7 +138,7 @@ pub(crate) async fn forward_commands(
         let batch = AttemptCommands { partition: partition.0, id, attempt, commands };
         loop {
             match requester
-                .request(lender, Request { ask: Some(PeerRequest::AttemptCommands(batch.clone())) }, ACK_TIMEOUT)
+                .request(delegator, Request { ask: Some(PeerRequest::AttemptCommands(batch.clone())) }, ACK_TIMEOUT)
                 .await
             {
                 Ok(PeerResponse::Noted(_)) => break,
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn loan_ends_when_borrower_lost_attempt() {
+    async fn delegation_ends_when_delegate_lost_attempt() {
         let (sender, mut events) = mpsc::channel(8);
         sender.try_send(entry(1, 1)).unwrap();
         let other = ScriptedPeer::answering([Ok(PeerResponse::Noted(true)), refused(Refusal::NotFound)]);
