@@ -27,6 +27,7 @@ mod attempts;
 mod builds;
 #[cfg(feature = "testing")]
 mod canary;
+mod capacity;
 mod disk;
 mod due;
 mod event;
@@ -45,7 +46,6 @@ mod periodic;
 mod read_ahead;
 mod replicas;
 mod requests;
-mod room;
 #[cfg(feature = "testing")]
 mod rule;
 mod settings;
@@ -76,6 +76,7 @@ pub(crate) use attempts::{
     AttemptEvent, DelegatedCollections, Delegation, DelegationEvent, DelegationSender, DrainingCommands, SlotLimit,
     attempt_of,
 };
+use capacity::QueueCapacity;
 use disk::{Disk, LogFetch, LogWriter};
 use due::Due;
 pub(crate) use event::Event;
@@ -95,7 +96,6 @@ pub(crate) use replicas::{
 use replicas::{Presence, Replicas, Review};
 use requests::Requests;
 pub(crate) use requests::{IndexView, Query, SendCopy};
-use room::QueueRoom;
 #[cfg(feature = "testing")]
 pub use rule::Rule;
 pub use settings::{DriverSettings, FOUNDER, Writers};
@@ -142,7 +142,7 @@ pub struct Driver {
 
 struct DriverInputs {
     events: Receiver<Event>,
-    room: Arc<QueueRoom>,
+    queue_capacity: Arc<QueueCapacity>,
     peers: Receiver<PeerInput>,
     read_ahead: ReadAhead,
     /// Set once [`Event::Stop`] has arrived or every handle is dropped.
@@ -152,7 +152,7 @@ struct DriverInputs {
 impl Drop for DriverInputs {
     fn drop(&mut self) {
         // A bounded channel keeps its messages while a sender exists, so their callers would wait for good.
-        self.events.try_iter().for_each(|event| self.room.release(&event));
+        self.events.try_iter().for_each(|event| self.queue_capacity.release(&event));
     }
 }
 
@@ -167,7 +167,7 @@ impl Driver {
         registry: &Registry,
     ) -> Result<Vec<Self>, Fatal> {
         let Surroundings { events, host, cluster, frames, snapshots, delegator, unsaved, deployments } = surroundings;
-        let Events { events, rooms, mail, siblings, activity, relayer } = events;
+        let Events { events, capacities, mail, siblings, activity, relayer } = events;
         let count = siblings.drivers();
         let now = Instant::now();
         let metrics = Arc::new(DriverMetrics::new(settings.partitions));
@@ -185,7 +185,13 @@ impl Driver {
             let queues = shared.siblings.clone();
             let read_ahead = ReadAhead::new(&store, move || queues.wake(number));
             let mut driver = Self {
-                inputs: DriverInputs { events, room: Arc::clone(&rooms[number]), peers, read_ahead, ended: false },
+                inputs: DriverInputs {
+                    events,
+                    queue_capacity: Arc::clone(&capacities[number]),
+                    peers,
+                    read_ahead,
+                    ended: false,
+                },
                 host: HostQueue::new(host.clone()),
                 disk: Disk::new(log, index, cluster, metrics),
                 requests: Requests::new(Completions::new(registry, &activity)),
@@ -407,7 +413,7 @@ impl Driver {
 
     #[inline]
     fn on_event(&mut self, event: Event) -> Result<(), Fatal> {
-        self.inputs.room.release(&event);
+        self.inputs.queue_capacity.release(&event);
         if self.inputs.read_ahead.is_active() {
             return self.inputs.read_ahead.hold(event, &self.replicas).map_or(Ok(()), |event| self.execute(event));
         }

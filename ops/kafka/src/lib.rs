@@ -10,15 +10,15 @@
 //! | `topic` | the partitions and offsets of a topic; the questions of the admin API |
 //! | `record` | turns a record into an invocation or a dead letter |
 //! | `progress` | the commands that are in flight |
-//! | `room` | slows the reading down to the pace of the handler |
+//! | `capacity` | slows the reading down to the pace of the handler |
 //! | `session` | reads until the plan changes or a step fails |
 //! | `reader` | the thread of one subscription |
 
+mod capacity;
 mod client;
 mod progress;
 mod reader;
 mod record;
-mod room;
 mod session;
 mod settings;
 mod topic;

@@ -13,11 +13,11 @@ use rdkafka::consumer::{CommitMode, Consumer as _};
 use rdkafka::error::{KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Message as _, Offset, TopicPartitionList};
 
+use crate::capacity::HandlerCapacity;
 use crate::client::{self, KafkaClient};
 use crate::progress::{SessionProgress, SourceProgress};
 use crate::reader::{PLAN_INTERVAL, Plan, ReadInterruption, Reader};
 use crate::record::{self, RecordConverter};
-use crate::room::HandlerRoom;
 use crate::settings::ReaderSettings;
 use crate::topic::{self, TopicFacts, TopicProbe};
 
@@ -27,11 +27,11 @@ const BATCH_RECORDS_MAX: usize = DELIVERY_MESSAGES_MAX;
 const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
 /// Time between two checks of the topic. Each one also stores the lag and the status.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
-/// Time without room after which the reader reports that it waits, and frees its fetched records.
+/// Time without capacity after which the reader reports that it waits, and frees its fetched records.
 const REPORTED_WAIT_MIN: Duration = Duration::from_secs(3);
 /// The first and the longest time between two measurements of a full backlog.
-const ROOM_POLL_MIN: Duration = Duration::from_millis(5);
-const ROOM_POLL_MAX: Duration = Duration::from_millis(500);
+const CAPACITY_POLL_MIN: Duration = Duration::from_millis(5);
+const CAPACITY_POLL_MAX: Duration = Duration::from_millis(500);
 const STALL_REASON: &str = "Kafka does not return the unread records; a producer's transaction may be open";
 /// A part of librdkafka's description of a truncation, which it appends to the error of a fetch.
 const TRUNCATION_TEXT: &str = "log truncation";
@@ -46,7 +46,7 @@ const HARMLESS: [RDKafkaErrorCode; 4] = [
     RDKafkaErrorCode::GroupAuthorizationFailed,
 ];
 
-struct RoomWait {
+struct CapacityWait {
     since: Instant,
     reason: String,
 }
@@ -57,12 +57,12 @@ pub(crate) struct ReadSession<'a> {
     settings: ReaderSettings,
     probe: TopicProbe,
     progress: SessionProgress<'a>,
-    room: HandlerRoom<'a>,
+    capacity: HandlerCapacity<'a>,
     /// Only a restore adds keys, so they need not be part of the plan.
     erased: Option<ErasedKeys>,
     /// It fetches exactly the sources of `progress`, from their positions on.
     consumer: Option<KafkaClient>,
-    wait: Option<RoomWait>,
+    wait: Option<CapacityWait>,
     /// Whether the consumer has run out of records since the last update of the status.
     has_drained: bool,
     /// The offsets that the consumer group has last received.
@@ -75,14 +75,14 @@ impl<'a> ReadSession<'a> {
         let progress = SessionProgress::load(reader, plan)?;
         let settings = ReaderSettings::parse(&plan.properties)?;
         let probe = TopicProbe::connect(&settings, &plan.subscription.topic, reader.reach)?;
-        let room = HandlerRoom::new(reader, plan, settings.backlog_max);
+        let capacity = HandlerCapacity::new(reader, plan, settings.backlog_max);
         let mut session = Self {
             reader,
             plan,
             settings,
             probe,
             progress,
-            room,
+            capacity,
             erased: reader.engine.cluster().wanted().subscriptions.erased.get(&reader.id).cloned(),
             consumer: None,
             wait: None,
@@ -126,13 +126,13 @@ impl<'a> ReadSession<'a> {
         }
         // A new deployment can replace the handler at any time.
         let handler = self.reader.engine.sources().handler(&subscription.service, &subscription.handler)?;
-        let Some(reason) = self.room.obstacle(&handler)? else {
+        let Some(reason) = self.capacity.obstacle(&handler)? else {
             self.wait = None;
             return self.read_batch(&handler);
         };
         let since = self.wait.as_ref().map_or_else(Instant::now, |wait| wait.since);
-        self.wait = Some(RoomWait { since, reason });
-        sleep((since.elapsed() / 2).clamp(ROOM_POLL_MIN, ROOM_POLL_MAX));
+        self.wait = Some(CapacityWait { since, reason });
+        sleep((since.elapsed() / 2).clamp(CAPACITY_POLL_MIN, CAPACITY_POLL_MAX));
         Ok(())
     }
 
@@ -169,7 +169,7 @@ impl<'a> ReadSession<'a> {
             match converter.convert(&source.id, &record) {
                 Ok(invoke) => {
                     bytes += invoke.encoded_len();
-                    has_room = self.room.take(&invoke);
+                    has_room = self.capacity.take(&invoke);
                     source.sends.push(invoke);
                 }
                 Err(rejected) => {

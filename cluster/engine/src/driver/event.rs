@@ -10,11 +10,11 @@ use crossbeam_channel::{Receiver, Sender, TrySendError};
 use tokio::sync::oneshot;
 
 use super::attempts::{DelegationEvent, DrainingCommands, Relayer, SlotLimit};
+use super::capacity::{QueueCapacity, SHARES};
 use super::index::owner_of;
 use super::peers::{PeerInput, PeerQueues};
 use super::replicas::{LogPage, RewriteError, RewriteResponder, TrimDelay, TrimRequest};
 use super::requests::Query;
-use super::room::{QueueRoom, SHARES};
 use super::stopping::{StopPhase, StopReport};
 use crate::activity::Activity;
 use crate::request::Freshness;
@@ -48,7 +48,7 @@ pub struct Events {
     /// By driver.
     pub(crate) events: Vec<Receiver<Event>>,
     /// By driver.
-    pub(super) rooms: Arc<[Arc<QueueRoom>]>,
+    pub(super) capacities: Arc<[Arc<QueueCapacity>]>,
     /// By driver.
     pub(super) mail: Vec<Receiver<PeerInput>>,
     pub(super) siblings: PeerQueues,
@@ -60,7 +60,7 @@ pub struct Events {
 #[derive(Clone)]
 pub struct DriverHandle {
     events: Arc<[Sender<Event>]>,
-    rooms: Arc<[Arc<QueueRoom>]>,
+    capacities: Arc<[Arc<QueueCapacity>]>,
     mail: PeerQueues,
     activity: Activity,
     relayer: Relayer,
@@ -76,18 +76,18 @@ impl DriverHandle {
     pub fn for_drivers(drivers: usize, capacity: usize) -> (Self, Events) {
         let (senders, events): (Vec<_>, _) =
             (0..drivers.max(1)).map(|_| crossbeam_channel::bounded(SHARES * capacity)).unzip();
-        let rooms: Arc<[_]> = senders.iter().map(|_| Arc::new(QueueRoom::new(capacity))).collect();
+        let capacities: Arc<[_]> = senders.iter().map(|_| Arc::new(QueueCapacity::new(capacity))).collect();
         let (siblings, mail) = PeerQueues::new(senders.len());
         let activity = Activity::default();
         let relayer = Relayer::default();
         let handle = Self {
             events: senders.into(),
-            rooms: Arc::clone(&rooms),
+            capacities: Arc::clone(&capacities),
             mail: siblings.clone(),
             activity: activity.clone(),
             relayer: Arc::clone(&relayer),
         };
-        (handle, Events { events, rooms, mail, siblings, activity, relayer })
+        (handle, Events { events, capacities, mail, siblings, activity, relayer })
     }
 
     /// Returns the recent statistics of this node's handlers.
@@ -169,13 +169,13 @@ impl DriverHandle {
     fn push(&self, partition: PartitionId, event: Event) -> Result<(), TrySendError<Event>> {
         let driver = owner_of(partition, self.events.len());
         let queue = &self.events[driver];
-        let room = &self.rooms[driver];
-        if !room.take(&event, queue.len()) {
+        let capacity = &self.capacities[driver];
+        if !capacity.take(&event, queue.len()) {
             return Err(TrySendError::Full(event));
         }
         queue
             .try_send(event)
-            .inspect_err(|(TrySendError::Full(event) | TrySendError::Disconnected(event))| room.release(event))
+            .inspect_err(|(TrySendError::Full(event) | TrySendError::Disconnected(event))| capacity.release(event))
     }
 
     fn try_send(&self, partition: PartitionId, event: Event) -> Result<(), Refusal> {

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 
 use crate::reader::{Plan, ReadInterruption, Reader};
 
-pub(crate) struct HandlerRoom<'a> {
+pub(crate) struct HandlerCapacity<'a> {
     reader: &'a Reader,
     homes: BTreeSet<PartitionId>,
     backlog_max: u64,
@@ -20,7 +20,7 @@ pub(crate) struct HandlerRoom<'a> {
     allowances: Vec<u64>,
 }
 
-impl<'a> HandlerRoom<'a> {
+impl<'a> HandlerCapacity<'a> {
     pub(crate) fn new(reader: &'a Reader, plan: &Plan, backlog_max: u64) -> Self {
         let homes = plan.sources.keys().map(|source| reader.engine.sources().partition_of(source.partition_key()));
         Self { reader, homes: homes.collect(), backlog_max, allowances: vec![0; reader.engine.partitions() as usize] }

@@ -12,14 +12,14 @@ use super::requests::Query;
 /// Clients, stored work and operators.
 pub(super) const SHARES: usize = 3;
 
-pub(super) struct QueueRoom {
+pub(super) struct QueueCapacity {
     /// The events that each share may have in the queue.
     capacity: usize,
     stored: AtomicUsize,
     operators: AtomicUsize,
 }
 
-impl QueueRoom {
+impl QueueCapacity {
     pub(super) fn new(capacity: usize) -> Self {
         Self { capacity, stored: AtomicUsize::new(0), operators: AtomicUsize::new(0) }
     }
