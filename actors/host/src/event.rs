@@ -5,7 +5,7 @@ mod attempt_ref;
 use abide_model::collection::StoredCollections;
 use abide_model::command::StateVersion;
 use abide_model::effect::Work;
-use abide_model::handover::Urgency;
+use abide_model::handover::DrainMode;
 use abide_model::hold::CodeSite;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use abide_model::table::JournalRow;
@@ -77,7 +77,7 @@ pub enum HostEvent {
         draining: Vec<InvocationId>,
     },
     /// A flow's attempt must end soon. The thread answers with a command that ends it, also if it has no such attempt.
-    Finish { attempt: Box<AttemptRef>, urgency: Urgency },
+    Finish { attempt: Box<AttemptRef>, drain_mode: DrainMode },
     /// The answer to [`crate::port::Job::Activate`] when the node does not lead the object's partition.
     NotLeading { object: ObjectId },
     /// This attempt was running when a thread was abandoned. The shard restarts it, unless it has it.

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use abide_model::backoff::Backoff;
 use abide_model::command::{Access, Target};
-use abide_model::handover::Urgency;
+use abide_model::handover::DrainMode;
 use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::id::InvocationId;
 use abide_model::level;
@@ -81,7 +81,7 @@ struct AttemptSlot {
     /// The number of uncommitted commands in each flush.
     uncommitted: RefCell<VecDeque<usize>>,
     /// Set once the attempt must end.
-    urgency: Cell<Option<Urgency>>,
+    drain_mode: Cell<Option<DrainMode>>,
 }
 
 enum JournalEvent {
@@ -190,7 +190,7 @@ impl<P: Port> Flows<P> {
             waker: RefCell::default(),
             seen,
             uncommitted: RefCell::default(),
-            urgency: Cell::default(),
+            drain_mode: Cell::default(),
         });
         self.running.borrow_mut().insert(id, Rc::clone(&slot));
         self.count();
@@ -217,12 +217,12 @@ impl<P: Port> Flows<P> {
         }
     }
 
-    fn finish(&self, attempt: &AttemptRef, urgency: Urgency) {
+    fn finish(&self, attempt: &AttemptRef, drain_mode: DrainMode) {
         let Some(slot) = self.current(attempt.id, attempt.attempt) else {
             // The attempt has ended, or has never begun.
             return submit_in_background(&self.env, attempt.give_way(self.env.settings.format.level(), None));
         };
-        slot.urgency.set(slot.urgency.get().max(Some(urgency)));
+        slot.drain_mode.set(slot.drain_mode.get().max(Some(drain_mode)));
         slot.wake();
     }
 

@@ -296,7 +296,7 @@ impl<P: Port> Shard<P> {
                 self.send_all(partition, || ActivationInput::Leading(leadership));
             }
             HostEvent::Lost { partition, draining } => self.lost(partition, &draining),
-            HostEvent::Finish { attempt, urgency } => self.flows.finish(attempt, urgency),
+            HostEvent::Finish { attempt, drain_mode } => self.flows.finish(attempt, drain_mode),
             HostEvent::NotLeading { object } => self.send_active(&object, ActivationInput::Lost),
             HostEvent::Drain => {
                 self.env.draining.set(true);

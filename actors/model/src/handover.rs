@@ -68,7 +68,7 @@ pub struct AttemptYield {
 /// The speed with which an attempt must end. It always ends as soon as no step runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
-pub enum Urgency {
+pub enum DrainMode {
     /// Its node stays, so further steps may start beside running ones.
     AtRest = 0,
     /// Its node is stopping. A step starts only if the running ones cannot finish without it.

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use abide_model::command::Next;
-use abide_model::handover::{OpenSteps, Urgency};
+use abide_model::handover::{DrainMode, OpenSteps};
 use abide_model::protocol::{
     Code, Failure, Metadata, Notification, NotificationId, NotificationResult, PLACE_METADATA, PlainCommand,
     ProposeRunCompletion, RawMessage, STACK_METADATA, Suspension,
@@ -380,8 +380,8 @@ impl Execution for RemoteAttempt {
 
     /// The end of the request makes the deployment suspend after its running steps. It then receives no results, so a
     /// node that stays waits for those steps first.
-    fn wind_down(&mut self, urgency: Urgency) {
-        if self.gate.is_none() && (urgency > Urgency::AtRest || self.steps.is_empty()) {
+    fn wind_down(&mut self, drain_mode: DrainMode) {
+        if self.gate.is_none() && (drain_mode > DrainMode::AtRest || self.steps.is_empty()) {
             self.outbox.close();
         }
     }

@@ -59,7 +59,7 @@ use std::time::Duration;
 use abide_host::{Completion, HostEvent, HostHandle};
 use abide_model::command::Body;
 use abide_model::effect::Effect;
-use abide_model::handover::{InterruptReason, InterruptedSteps, Urgency};
+use abide_model::handover::{DrainMode, InterruptReason, InterruptedSteps};
 use abide_model::id::{PartitionId, ReplicaId};
 use abide_partition::{Dropped, Input, Message, Output};
 use abide_sdk::Registry;
@@ -441,7 +441,7 @@ impl Driver {
             Event::Rewrite(responder) => replicas.begin_rewrite(responder, &mut self.disk)?,
             Event::Retire(done) => {
                 attempts.stop_accepting();
-                attempts.urge(Urgency::NoNewSteps, host);
+                attempts.drain(DrainMode::NoNewSteps, host);
                 self.handovers.retire(done);
                 // Report it at once, so that other nodes do not pick this one as a leader.
                 self.peers.make_status_due();

@@ -42,7 +42,7 @@ use std::task::{Context, Poll};
 use abide_model::collection::StoredCollections;
 use abide_model::command::Next;
 use abide_model::error::{JOURNAL_MISMATCH, STATE_MISMATCH, TOO_LARGE};
-use abide_model::handover::{OpenSteps, Urgency};
+use abide_model::handover::{DrainMode, OpenSteps};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::RESULT_BYTES_MAX;
 use abide_model::protocol::{Failure, RawMessage};
@@ -185,7 +185,7 @@ pub trait Execution {
 
     /// Restricts the start of further steps, so that the attempt can end. Call it before each poll from then on.
     #[doc(hidden)]
-    fn wind_down(&mut self, _urgency: Urgency) {}
+    fn wind_down(&mut self, _drain_mode: DrainMode) {}
 
     /// Returns whether code has started the invocation, which pins it to that version.
     fn has_begun(&self) -> bool {
@@ -490,8 +490,8 @@ impl Execution for Attempt {
         self.replay.borrow().steps_without_timeout()
     }
 
-    fn wind_down(&mut self, urgency: Urgency) {
-        self.replay.borrow_mut().wind_down(urgency);
+    fn wind_down(&mut self, drain_mode: DrainMode) {
+        self.replay.borrow_mut().wind_down(drain_mode);
     }
 
     fn salvage(&mut self) -> Vec<RawMessage> {

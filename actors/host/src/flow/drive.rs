@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use abide_model::command::{Append, AttemptFailed, Body, FlowMessage, HandlerForm, Next, Outcome, OutcomeKind};
 use abide_model::error::{BUILD_TOO_OLD, JOURNAL_MISMATCH};
-use abide_model::handover::{InterruptReason, InterruptedSteps, OpenSteps, Urgency};
+use abide_model::handover::{DrainMode, InterruptReason, InterruptedSteps, OpenSteps};
 use abide_model::hold::{CodePhase, Hold};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::index::IndexDefinition;
@@ -598,8 +598,8 @@ fn poll<P: Port>(
                 JournalEvent::Appended => {}
             }
         }
-        if let Some(urgency) = slot.urgency.get() {
-            attempt.wind_down(urgency);
+        if let Some(drain_mode) = slot.drain_mode.get() {
+            attempt.wind_down(drain_mode);
         }
         attempt.poll(cx)
     });
@@ -616,9 +616,9 @@ fn poll<P: Port>(
     if let Some(lease) = slot.lease.as_ref().filter(|_| !halt.is_busy) {
         lease.rest();
     }
-    let must_yield = |urgency| is_quiet && (!halt.is_busy || urgency == Urgency::Now);
+    let must_yield = |drain_mode| is_quiet && (!halt.is_busy || drain_mode == DrainMode::Now);
     match progress {
-        _ if slot.urgency.get().is_some_and(must_yield) => Poll::Ready(PollOutcome::Yielded(attempt.open_steps())),
+        _ if slot.drain_mode.get().is_some_and(must_yield) => Poll::Ready(PollOutcome::Yielded(attempt.open_steps())),
         // A suspension would count the undelivered events as seen.
         _ if is_quiet && halt.has_begun() => Poll::Pending,
         Err(panic) => Poll::Ready(PollOutcome::Panicked { messages: attempt.salvage(), panic }),

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use abide_model::handover::{InterruptReason, InterruptedSteps, Urgency};
+use abide_model::handover::{DrainMode, InterruptReason, InterruptedSteps};
 use abide_model::hold::SlowCall;
 use abide_model::id::InvocationId;
 use abide_model::table::{Awaiting, JournalRow};
@@ -207,9 +207,9 @@ impl<P: Port> FlowPool<P> {
         }
     }
 
-    pub(crate) fn finish(&mut self, attempt: Box<AttemptRef>, urgency: Urgency) {
+    pub(crate) fn finish(&mut self, attempt: Box<AttemptRef>, drain_mode: DrainMode) {
         let placed = self.set.placed.get(&attempt.id).filter(|placed| placed.reference.attempt == attempt.attempt);
-        let event = FlowEvent::Finish(attempt, urgency);
+        let event = FlowEvent::Finish(attempt, drain_mode);
         match placed {
             Some(placed) => self.set.workers[placed.worker].batch.push(event),
             None => event.apply(&self.local),

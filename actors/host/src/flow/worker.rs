@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use abide_model::handover::Urgency;
+use abide_model::handover::DrainMode;
 use abide_model::hold::{CodePhase, SlowCall};
 use abide_model::id::InvocationId;
 use abide_model::table::{Awaiting, JournalRow};
@@ -35,7 +35,7 @@ pub(super) enum FlowEvent {
     Notify { id: InvocationId, attempt: u32, index: u32, entry: JournalRow },
     Appended { id: InvocationId, attempt: u32 },
     Abort(InvocationId),
-    Finish(Box<AttemptRef>, Urgency),
+    Finish(Box<AttemptRef>, DrainMode),
     WakeAll,
     Waiting(InvocationId, oneshot::Sender<Option<Awaiting>>),
 }
@@ -47,7 +47,7 @@ impl FlowEvent {
             Self::Notify { id, attempt, index, entry } => flows.notify(id, attempt, index, entry),
             Self::Appended { id, attempt } => flows.appended(id, attempt),
             Self::Abort(id) => flows.abort(id),
-            Self::Finish(attempt, urgency) => flows.finish(&attempt, urgency),
+            Self::Finish(attempt, drain_mode) => flows.finish(&attempt, drain_mode),
             Self::WakeAll => flows.wake_all(),
             Self::Waiting(id, responder) => drop(responder.send(flows.waiting(id))),
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use abide_model::active_build::ActiveBuildRow;
 use abide_model::command::{Body, Command};
-use abide_model::handover::{Handover, Urgency};
+use abide_model::handover::{DrainMode, Handover};
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::level;
 use abide_model::table::NodeState;
@@ -98,7 +98,7 @@ impl Handovers {
         }
         attempts.close(partition, replicas)?;
         let ticket = announce(partition, replicas, attempts)?;
-        attempts.urge(if self.is_retiring() { Urgency::NoNewSteps } else { Urgency::AtRest }, host);
+        attempts.drain(if self.is_retiring() { DrainMode::NoNewSteps } else { DrainMode::AtRest }, host);
         self.departures.insert(partition, Departure { term, to, phase: DeparturePhase::Announcing { ticket } });
         Ok(())
     }

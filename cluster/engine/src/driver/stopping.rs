@@ -1,6 +1,6 @@
 //! The requests with which a stopping node ends its attempts. `engine::stopping` decides when to send each.
 
-use abide_model::handover::Urgency;
+use abide_model::handover::DrainMode;
 use abide_model::id::InvocationId;
 
 use super::attempts::Attempts;
@@ -49,12 +49,12 @@ impl StopPhase {
             }
             Self::FinishSteps => {
                 handovers.close_all(replicas, attempts)?;
-                attempts.urge(Urgency::NoNewSteps, host);
+                attempts.drain(DrainMode::NoNewSteps, host);
             }
             Self::Interrupt => {
                 handovers.close_all(replicas, attempts)?;
                 Handovers::announce_stop(replicas, attempts)?;
-                attempts.urge(Urgency::Now, host);
+                attempts.drain(DrainMode::Now, host);
             }
         }
         report.unfinished = attempts.unfinished();

@@ -41,7 +41,7 @@ pub(super) async fn serve_attempt_events(
 ) -> Result<PeerResponse, Refusal> {
     let id = InvocationId::from_bytes(&batch.id).ok_or(Refusal::NotFound)?;
     let read = |event: crate::cluster::wire::WireAttemptEvent| match event.entry {
-        _ if event.urgency.is_some() => AttemptEvent::Finish(event.urgency()),
+        _ if event.drain_mode.is_some() => AttemptEvent::Finish(event.drain_mode()),
         Some(entry) => AttemptEvent::Entry { index: event.index, entry },
         None => AttemptEvent::Durable,
     };

@@ -110,11 +110,11 @@ fn wire_event(event: AttemptEvent) -> (WireAttemptEvent, usize) {
     match event {
         AttemptEvent::Entry { index, entry } => {
             let bytes = entry.payload.len();
-            (WireAttemptEvent { index, entry: Some(entry), urgency: None }, bytes)
+            (WireAttemptEvent { index, entry: Some(entry), drain_mode: None }, bytes)
         }
         AttemptEvent::Durable => (WireAttemptEvent::default(), 0),
-        AttemptEvent::Finish(urgency) => {
-            (WireAttemptEvent { urgency: Some(urgency.into()), ..WireAttemptEvent::default() }, 0)
+        AttemptEvent::Finish(drain_mode) => {
+            (WireAttemptEvent { drain_mode: Some(drain_mode.into()), ..WireAttemptEvent::default() }, 0)
         }
     }
 }

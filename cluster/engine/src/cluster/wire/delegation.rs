@@ -113,8 +113,8 @@ pub(crate) struct WireAttemptEvent {
     #[prost(message, optional, tag = "2")]
     pub(crate) entry: Option<JournalRow>,
     /// Replaces the other fields: the attempt must end. Since [`abide_model::level::HANDOVERS`].
-    #[prost(enumeration = "abide_model::handover::Urgency", optional, tag = "3")]
-    pub(crate) urgency: Option<i32>,
+    #[prost(enumeration = "abide_model::handover::DrainMode", optional, tag = "3")]
+    pub(crate) drain_mode: Option<i32>,
 }
 
 /// Commands of a delegated attempt, for the log of its partition.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use abide_host::{AttemptRef, HostEvent, Refusal, StartAttempt};
 use abide_model::command::{AttemptFailed, Body, Command, Form, Next};
 use abide_model::error::NO_CODE;
-use abide_model::handover::Urgency;
+use abide_model::handover::DrainMode;
 use abide_model::id::{InvocationId, NodeId, ObjectId, PartitionId};
 use abide_model::level;
 use abide_model::protocol::Failure;
@@ -59,7 +59,7 @@ pub(crate) enum AttemptEvent {
     /// The attempt's proposal is durable.
     Durable,
     /// The attempt must end, because the delegator hands over or stops.
-    Finish(Urgency),
+    Finish(DrainMode),
 }
 
 /// An attempt for another node and its later events. Dropping the receiver ends the delegation.
@@ -262,7 +262,7 @@ impl Delegations {
                 (*attempt, AttemptEvent::Entry { index: *index, entry: entry.clone() })
             }
             HostEvent::Appended { attempt, .. } => (*attempt, AttemptEvent::Durable),
-            HostEvent::Finish { attempt, urgency } => (attempt.number(), AttemptEvent::Finish(*urgency)),
+            HostEvent::Finish { attempt, drain_mode } => (attempt.number(), AttemptEvent::Finish(*drain_mode)),
             _ => return false,
         };
         if attempt == delegated.attempt
@@ -532,9 +532,9 @@ impl Attempts {
             let event = match event {
                 AttemptEvent::Entry { index, entry } => HostEvent::Notify { invocation, attempt, index, entry },
                 AttemptEvent::Durable => HostEvent::Appended { invocation, attempt },
-                AttemptEvent::Finish(urgency) => {
+                AttemptEvent::Finish(drain_mode) => {
                     let accepted = self.delegations.accepted.get_mut(&invocation);
-                    let Some(event) = accepted.and_then(|accepted| accepted.flow.urge(urgency)) else { continue };
+                    let Some(event) = accepted.and_then(|accepted| accepted.flow.drain(drain_mode)) else { continue };
                     event
                 }
             };

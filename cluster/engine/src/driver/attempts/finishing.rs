@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use abide_host::{AttemptRef, HostEvent};
 use abide_model::command::{Body, Form, Target};
 use abide_model::effect::Effect;
-use abide_model::handover::{DrainingAttempt, Urgency};
+use abide_model::handover::{DrainMode, DrainingAttempt};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::level;
 use abide_model::table::{Invocations, Status};
@@ -35,26 +35,26 @@ pub(crate) struct DrainingCommands {
 /// Starts the task that relays the commands. The engine sets it, because the drivers open earlier.
 pub(crate) type Relayer = Arc<OnceLock<Box<dyn Fn(DrainingCommands) + Send + Sync>>>;
 
-/// An attempt of a flow, and the order to end that it has received.
+/// A running attempt, and the drain mode that it has received.
 pub(super) struct RunningFlow {
     reference: AttemptRef,
     /// `Service/handler`.
     pub(super) handler: String,
-    urgency: Option<Urgency>,
+    drain_mode: Option<DrainMode>,
 }
 
 impl RunningFlow {
     pub(super) fn new(reference: AttemptRef, target: &Target) -> Self {
-        Self { reference, handler: format!("{}/{}", target.service, target.handler), urgency: None }
+        Self { reference, handler: format!("{}/{}", target.service, target.handler), drain_mode: None }
     }
 
-    /// Returns the event for the attempt, unless it has received one that is as urgent.
-    pub(super) fn urge(&mut self, urgency: Urgency) -> Option<HostEvent> {
-        if self.urgency >= Some(urgency) {
+    /// Returns the event for the attempt, unless it has received this mode or a faster one.
+    pub(super) fn drain(&mut self, drain_mode: DrainMode) -> Option<HostEvent> {
+        if self.drain_mode >= Some(drain_mode) {
             return None;
         }
-        self.urgency = Some(urgency);
-        Some(HostEvent::Finish { attempt: Box::new(self.reference.clone()), urgency })
+        self.drain_mode = Some(drain_mode);
+        Some(HostEvent::Finish { attempt: Box::new(self.reference.clone()), drain_mode })
     }
 }
 
@@ -70,7 +70,7 @@ enum CommandPath {
     Relayed(mpsc::Sender<Body>),
     /// A command was lost. The later ones are dropped too, because they would leave a gap in the journal.
     Broken,
-    /// As `Broken`, after the order to abort.
+    /// As `Broken`, after the host was told to abort the attempt.
     Aborted,
 }
 
@@ -120,14 +120,14 @@ impl Attempts {
     }
 
     /// Starts no further attempts in a partition that this node leads, and lists its running flows for
-    /// [`Attempts::urge`].
+    /// [`Attempts::drain`].
     pub(crate) fn close(&mut self, partition: PartitionId, replicas: &Replicas) -> Result<(), Fatal> {
         let Some(term) = replicas.leadership(partition) else { return Ok(()) };
         if self.finishing.closed.contains_key(&partition) {
             return Ok(());
         }
         self.finishing.closed.insert(partition, Vec::new());
-        // An older build would misread the order for a delegated attempt.
+        // An older build would misread a drain request for a delegated attempt.
         let covers_delegated = self.can_hand_over(replicas);
         for id in self.started(|id| replicas.partition_of(id.partition_key) == partition) {
             if (covers_delegated || !self.delegations.is_delegated(id))
@@ -174,11 +174,12 @@ impl Attempts {
         Ok(draining)
     }
 
-    /// Orders the listed attempts to end. If the node stops, that includes the accepted ones.
-    pub(crate) fn urge(&mut self, urgency: Urgency, host: &mut HostQueue) {
+    /// Drains the listed attempts. If the node stops, that includes the accepted ones.
+    pub(crate) fn drain(&mut self, drain_mode: DrainMode, host: &mut HostQueue) {
         let listed = self.finishing.attempts.iter_mut().map(|(id, attempt)| (*id, &mut attempt.flow));
-        let accepted = self.delegations.accepted_flows().filter(|_| urgency > Urgency::AtRest);
-        let events: Vec<_> = listed.chain(accepted).filter_map(|(id, flow)| Some((id, flow.urge(urgency)?))).collect();
+        let accepted = self.delegations.accepted_flows().filter(|_| drain_mode > DrainMode::AtRest);
+        let events: Vec<_> =
+            listed.chain(accepted).filter_map(|(id, flow)| Some((id, flow.drain(drain_mode)?))).collect();
         for (id, event) in events {
             self.notify(id, event, host);
         }
@@ -236,7 +237,7 @@ impl Attempts {
                 self.refresh(invocation, replicas)?;
                 Some(event)
             }
-            HostEvent::Notify { .. } => attempt.flow.urge(Urgency::Now),
+            HostEvent::Notify { .. } => attempt.flow.drain(DrainMode::Now),
             _ => None,
         };
         if let Some(event) = event {
@@ -291,7 +292,7 @@ impl Attempts {
             .collect()
     }
 
-    /// Returns the handler of each attempt that has the order to end, and has not ended.
+    /// Returns the handler of each attempt that must end and has not ended yet.
     pub(crate) fn unfinished(&mut self) -> Vec<String> {
         let is_live = |attempt: &&FinishingAttempt| !matches!(attempt.path, CommandPath::Aborted);
         let listed = self.finishing.attempts.values().filter(is_live).map(|attempt| attempt.flow.handler.clone());

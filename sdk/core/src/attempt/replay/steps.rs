@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use abide_model::handover::{OpenSteps, Urgency};
+use abide_model::handover::{DrainMode, OpenSteps};
 use abide_model::id::Millis;
 use abide_model::protocol::{
     Code, Failure, NotificationId, NotificationResult, PlainCommand, ProposeRunCompletion, RawMessage, RunResult, Value,
@@ -26,7 +26,7 @@ pub(super) struct StepStarts {
     /// The names of the running steps, by completion id.
     running: BTreeMap<u32, Rc<str>>,
     /// Set once the attempt must end.
-    urgency: Option<Urgency>,
+    drain_mode: Option<DrainMode>,
 }
 
 impl StepStarts {
@@ -53,7 +53,7 @@ impl StepStarts {
 
     /// Returns whether a step waits, and may start only if the code has left the running ones.
     pub(super) fn is_held_back(&self) -> bool {
-        self.blocked && self.urgency == Some(Urgency::NoNewSteps)
+        self.blocked && self.drain_mode == Some(DrainMode::NoNewSteps)
     }
 }
 
@@ -126,18 +126,18 @@ impl Replay {
         self.open_steps().filter(|_| !self.ops.has_pending_timeout())
     }
 
-    pub(in crate::attempt) fn wind_down(&mut self, urgency: Urgency) {
-        self.steps.urgency = Some(urgency);
+    pub(in crate::attempt) fn wind_down(&mut self, drain_mode: DrainMode) {
+        self.steps.drain_mode = Some(drain_mode);
     }
 
     /// Returns whether further steps must wait for the next attempt.
     fn leaves_steps_to_next_attempt(&self) -> bool {
-        match self.steps.urgency {
+        match self.steps.drain_mode {
             None => false,
-            Some(Urgency::AtRest) => !self.runs_step(),
+            Some(DrainMode::AtRest) => !self.runs_step(),
             // A loop over a `buffered` stream returns to its running steps only after the step in its body.
-            Some(Urgency::NoNewSteps) => !self.has_left_running_steps(),
-            Some(Urgency::Now) => true,
+            Some(DrainMode::NoNewSteps) => !self.has_left_running_steps(),
+            Some(DrainMode::Now) => true,
         }
     }
 
