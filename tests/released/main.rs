@@ -7,6 +7,8 @@ extern crate self as samples;
 mod release_3afbe5d;
 #[path = "5a508b6/mod.rs"]
 mod release_5a508b6;
+#[path = "be1b82d6/mod.rs"]
+mod release_be1b82d6;
 #[path = "be8915ac/mod.rs"]
 mod release_be8915ac;
 #[path = "ce7490c0/mod.rs"]
