@@ -2,6 +2,7 @@
 
 mod level_13;
 mod level_14;
+mod level_15;
 
 use std::path::Path;
 use std::process::Command;
@@ -14,8 +15,8 @@ use serde_json::{Value, json};
 
 use crate::app;
 
-const RELEASES: [&str; 8] =
-    ["3afbe5d", "5a508b6", "de7fa5a", "fc3c317", "bd092dce", "be8915ac", "80b251e5", "ce7490c0"];
+const RELEASES: [&str; 9] =
+    ["3afbe5d", "5a508b6", "de7fa5a", "fc3c317", "bd092dce", "be8915ac", "80b251e5", "ce7490c0", "be1b82d6"];
 
 /// Returns whether the delayed deposit still waits and the stored results still exist.
 fn is_before_20_december_2036() -> bool {
@@ -25,7 +26,8 @@ fn is_before_20_december_2036() -> bool {
 /// Returns whether a released program has the feature level `level`, which must be at least 13.
 fn has_level(released_program: &str, level: u32) -> bool {
     let is_of = |commit: &str| Path::new(released_program).ends_with(format!("{commit}/bank"));
-    (is_of(level_13::RELEASE) && level <= 13) || (is_of(level_14::RELEASE) && level <= 14)
+    let levels = [(level_13::RELEASE, 13), (level_14::RELEASE, 14), (level_15::RELEASE, 15)];
+    levels.into_iter().any(|(commit, highest)| is_of(commit) && level <= highest)
 }
 
 /// Returns the released programs `COMMIT/bank` that exist in the folder `E2E_RELEASED`.
@@ -121,7 +123,7 @@ async fn upgrade(commit: &str, released_format: u32) {
     if commit == level_13::RELEASE {
         level_13::check_additions(&process).await;
         level_13::check_feed_continues(&process).await;
-    } else if commit == level_14::RELEASE {
+    } else if [level_14::RELEASE, level_15::RELEASE].contains(&commit) {
         level_14::check_additions(&process).await;
         level_14::check_feed_continues(&program, &process).await;
     }
@@ -184,6 +186,11 @@ async fn folder_of_80b251e5_upgraded_keeps_its_data_and_finishes_its_work() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn folder_of_ce7490c0_upgraded_keeps_its_data_and_its_paused_work() {
     upgrade(RELEASES[7], 14).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn folder_of_be1b82d6_upgraded_keeps_its_data_and_its_paused_work() {
+    upgrade(RELEASES[8], 15).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! The content that the archives of `ce7490c0` added.
+//! The content that the archives of `ce7490c0` added. Those of later releases have it too.
 
 use std::process::Command;
 
@@ -14,8 +14,6 @@ use crate::app;
 
 pub(super) const RELEASE: &str = RELEASES[7];
 const ACCOUNTS: usize = 55;
-const BACKUP: &str = "ce7490c0-backup";
-const BACKUP_BANK_CLUSTER: &str = "cl_7365e3dc3d8c8c5b945d8883d44c4ab0";
 const KEY_VARIABLE: &str = "ABIDE_SNAPSHOT__KEY";
 
 /// Returns an id, a position or a time that was recorded with the archive.
@@ -109,14 +107,8 @@ async fn check_chat(process: &Process) {
     assert_eq!(ingress.json("/Room/early/join", "new").ok::<u64>().await, 31);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn chat_of_ce7490c0_upgraded_keeps_its_compressed_values() {
-    check_chat(&unpack("ce7490c0-chat", app("chat")).env("CHAT_PAGE", "127.0.0.1:0").start()).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn desk_of_ce7490c0_upgraded_keeps_its_owners_erasures_and_unique_values() {
-    check_desk("ce7490c0-desk").await;
+pub(super) async fn check_chat_folder(release: &str) {
+    check_chat(&unpack(&format!("{release}-chat"), app("chat")).env("CHAT_PAGE", "127.0.0.1:0").start()).await;
 }
 
 async fn order_fields(process: &Process, key: &str) -> Value {
@@ -124,9 +116,8 @@ async fn order_fields(process: &Process, key: &str) -> Value {
     state["fields"].take()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn flows_of_ce7490c0_upgraded_continue() {
-    let program = unpack("ce7490c0-flows", app("trouble"));
+pub(super) async fn check_flows(release: &str) {
+    let program = unpack(&format!("{release}-flows"), app("trouble"));
     let process = program.start();
     let Process { ingress, admin, .. } = &process;
     // A new invocation would return "paid 99".
@@ -150,9 +141,8 @@ async fn flows_of_ce7490c0_upgraded_continue() {
     assert_eq!(order_fields(&process, "o3").await["items"], json!(["lamp", "chair", "rug", "new"]));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn named_timers_of_ce7490c0_upgraded_fire_unless_replaced() {
-    let process = unpack("ce7490c0-timers", app("timers")).start();
+pub(super) async fn check_timers(release: &str) {
+    let process = unpack(&format!("{release}-timers"), app("timers")).start();
     for key in ["fires0", "fires1"] {
         let order = wait::until(&format!("{key} is closed"), || async {
             let order = order_fields(&process, key).await;
@@ -191,64 +181,116 @@ fn run_on_backup(program: &Program, line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn restore(sample: &str, flags: &str) -> Process {
-    let program = unpack(BACKUP, app(sample)).env("CHAT_PAGE", "127.0.0.1:0");
+fn unpack_backup(release: &str, sample: &str) -> Program {
+    unpack(&format!("{release}-backup"), app(sample))
+}
+
+/// Returns the id of the cluster that wrote the bank's backup, which is the name of its folder.
+fn bank_cluster_id(program: &Program) -> String {
+    let entries = std::fs::read_dir(program.path("backup/bank")).unwrap();
+    let mut names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    names.find(|name| name.starts_with("cl_")).unwrap()
+}
+
+fn restore(release: &str, sample: &str, flags: &str) -> Process {
+    let program = unpack_backup(release, sample).env("CHAT_PAGE", "127.0.0.1:0");
     run_on_backup(&program, &format!("cluster restore --from backup/{sample} --data data {flags}"));
     program.start()
 }
 
-async fn check_restored_bank(flags: &str) {
-    let process = restore("bank", flags);
+pub(super) async fn check_restored_bank(release: &str, flags: &str) {
+    let process = restore(release, "bank", flags);
     check_additions(&process).await;
     check_content(&process).await;
     check_transactions(&process).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backups_of_ce7490c0_restored_keep_their_content() {
-    check_restored_bank("").await;
-    check_chat(&restore("chat", "")).await;
+pub(super) async fn check_restored_backups(release: &str) {
+    check_restored_bank(release, "").await;
+    check_chat(&restore(release, "chat", "")).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backup_of_ce7490c0_restored_into_more_partitions_keeps_its_content() {
-    check_restored_bank("--partitions 16").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backup_of_ce7490c0_restored_to_a_moment_repeats_the_later_erasure() {
-    let archive = unpack(BACKUP, app("bank"));
-    let as_of = |moment: &str| restore("bank", &format!("--as-of {}", note(&archive, moment)));
+pub(super) async fn check_restored_moments(release: &str) {
+    let archive = unpack_backup(release, "bank");
+    let as_of = |moment: &str| restore(release, "bank", &format!("--as-of {}", note(&archive, moment)));
     assert_balances(&as_of("early"), &[("k9", 1), ("k1", 0)]).await;
     assert_balances(&as_of("late"), &[("k9", 40), ("k1", 10), ("gone", 0)]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backup_of_ce7490c0_restored_without_its_log_has_the_last_cut() {
-    let process = restore("bank", "--without-log --undo-erasure all");
+pub(super) async fn check_restored_cut(release: &str) {
+    let process = restore(release, "bank", "--without-log --undo-erasure all");
     assert_balances(&process, &[("k9", 90), ("k1", 10), ("gone", 9)]).await;
 }
 
-#[test]
-fn backup_of_ce7490c0_without_its_key_is_refused() {
-    let program = unpack(BACKUP, app("bank"));
+pub(super) fn check_missing_key(release: &str) {
+    let program = unpack_backup(release, "bank");
     let mut command = backup_command(&program, "cluster restore --from backup/bank --data data");
     let output = command.env_remove(KEY_VARIABLE).output().unwrap();
     assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("SN031"), "{output:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backups_of_ce7490c0_replayed_reproduce_their_hashes_and_history() {
-    let program = unpack(BACKUP, app("bank"));
+pub(super) async fn check_replay(release: &str) {
+    let program = unpack_backup(release, "bank");
     for sample in ["bank", "chat"] {
         run_on_backup(&program, &format!("snapshot ranges --from backup/{sample} --verify"));
     }
     // The command always contacts a node. This empty one keeps it from reaching a developer's node on the default port.
     let process = program.start();
     let admin = process.admin.base();
-    let line = format!("state history Account k9 --from backup/bank --cluster {BACKUP_BANK_CLUSTER} --admin {admin}");
+    let cluster = bank_cluster_id(&program);
+    let line = format!("state history Account k9 --from backup/bank --cluster {cluster} --admin {admin}");
     let history = run_on_backup(&program, &line);
     let words = history.split(|letter: char| !letter.is_alphanumeric() && !"()".contains(letter));
     let calls: Vec<_> = words.filter(|word| word.starts_with("deposit(") || word.starts_with("withdraw(")).collect();
     assert_eq!(calls, ["deposit(1)", "withdraw(1)", "deposit(90)", "withdraw(50)", "deposit(50)"], "{history}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn chat_of_ce7490c0_upgraded_keeps_its_compressed_values() {
+    check_chat_folder(RELEASE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn desk_of_ce7490c0_upgraded_keeps_its_owners_erasures_and_unique_values() {
+    check_desk("ce7490c0-desk").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn flows_of_ce7490c0_upgraded_continue() {
+    check_flows(RELEASE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn named_timers_of_ce7490c0_upgraded_fire_unless_replaced() {
+    check_timers(RELEASE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backups_of_ce7490c0_restored_keep_their_content() {
+    check_restored_backups(RELEASE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backup_of_ce7490c0_restored_into_more_partitions_keeps_its_content() {
+    check_restored_bank(RELEASE, "--partitions 16").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backup_of_ce7490c0_restored_to_a_moment_repeats_the_later_erasure() {
+    check_restored_moments(RELEASE).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backup_of_ce7490c0_restored_without_its_log_has_the_last_cut() {
+    check_restored_cut(RELEASE).await;
+}
+
+#[test]
+fn backup_of_ce7490c0_without_its_key_is_refused() {
+    check_missing_key(RELEASE);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backups_of_ce7490c0_replayed_reproduce_their_hashes_and_history() {
+    check_replay(RELEASE).await;
 }

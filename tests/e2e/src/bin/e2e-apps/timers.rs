@@ -1,4 +1,4 @@
-//! The orders of `folders/ce7490c0-timers.tar.gz`, with the stored names and arguments of `bench-soak`.
+//! The orders of `folders/*-timers.tar.gz`, with the stored names and arguments of `bench-soak`.
 
 use std::process::ExitCode;
 
