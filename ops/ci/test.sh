@@ -67,6 +67,29 @@ expect_tests second listed 'big::one slow'
 expect_tests second unlisted ''
 expect_tests first unlisted 'big::one quick slow slow_start'
 
+# A mistake in this script would hide a break, or keep a difference listed that no longer exists.
+echo '#[test] fn same() {} #[test] fn changed() { panic!() } #[test] fn changed_too() { panic!() }' >"$work/old.rs"
+rustc --test "$work/old.rs" -o "$work/old"
+# Runs that program with the arguments as the lines of its list of differences.
+with_differences() {
+    printf '%s\n' "$@" >"$work/differences.txt"
+    bash "$here/differences.sh" "$work/differences.txt" "$work/old" 2>&1
+}
+accepted=('# old same' 'old changed A reason.' 'old changed_too A reason.')
+with_differences "${accepted[@]}" >/dev/null
+output=$(with_differences 'old changed A reason.' 'other changed_too A reason.') && exit 1
+grep -x 'test changed_too ... FAILED' <<<"$output"
+output=$(with_differences "${accepted[@]}" 'old same A reason.') && exit 1
+grep -o 'same no longer fails' <<<"$output"
+output=$(with_differences "${accepted[@]}" 'old absent A reason.') && exit 1
+grep -o 'has no test absent' <<<"$output"
+
+git init --quiet "$work/shallow"
+install -D "$here/previous-release.sh" "$work/shallow/ops/ci/previous-release.sh"
+install -D "$here/../../tests/released/previous/commit.txt" "$work/shallow/tests/released/previous/commit.txt"
+output=$(bash "$work/shallow/ops/ci/previous-release.sh" 2>&1) && exit 1
+grep -o 'git fetch --unshallow' <<<"$output"
+
 rm "$work"/*.log
 echo 'test a::long ... ok <61.2s>' >"$work/tests.log"
 echo '9.1 5.2 2.1 sim: sim (library)' >"$work/compilations.times"

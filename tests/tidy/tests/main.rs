@@ -10,6 +10,7 @@ mod log_targets;
 mod manual;
 mod messages;
 mod packages;
+mod previous_release;
 mod repository;
 mod rules;
 mod targets;
