@@ -13,7 +13,7 @@
 //! | 12 | `be8915ac` | collections, the output of running steps, limits for the whole cluster |
 //! | 13 | `80b251e5` | changes of code, erasure, `authorize`, indexes, feeds, transactions, packed journals, turns of deployments |
 //! | 14 | `ce7490c0` | holds |
-//! | 15 | – | the order of sent transactions, held parts, cancellation of waiting timers, handovers, active builds |
+//! | 15 | `be1b82d6` | the order of sent transactions, held parts, cancellation of waiting timers, handovers, active builds |
 //!
 //! No release wrote levels 2 to 7.
 
