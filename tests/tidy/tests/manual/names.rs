@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use super::{Page, assert_no_faults};
 use crate::repository::{metadata, read, table};
 
-/// Tables, JSON fields and JWT claims that look like metrics.
-const NOT_METRICS: [&str; 4] = ["abide_steps.results", "abide_code", "abide_key_prefixes", "abide_services"];
+/// Schemas, tables, JSON fields and JWT claims that look like metrics.
+const NOT_METRICS: [&str; 5] =
+    ["abide_steps", "abide_steps.results", "abide_code", "abide_key_prefixes", "abide_services"];
 /// JWT algorithms that look like error codes.
 const NOT_CODES: [&str; 3] = ["RS256", "RS384", "RS512"];
 const FILE_EXTENSIONS: [&str; 7] = ["html", "json", "md", "py", "rs", "sh", "txt"];
