@@ -14,6 +14,7 @@
 //! | 13 | `80b251e5` | changes of code, erasure, `authorize`, indexes, feeds, transactions, packed journals, turns of deployments |
 //! | 14 | `ce7490c0` | holds |
 //! | 15 | `be1b82d6` | the order of sent transactions, held parts, cancellation of waiting timers, handovers, active builds |
+//! | 16 | – | the rules of the current release |
 //!
 //! No release wrote levels 2 to 7.
 
@@ -30,8 +31,9 @@ pub const LEVEL_12: u8 = 12;
 pub const LEVEL_13: u8 = 13;
 pub const LEVEL_14: u8 = 14;
 pub const LEVEL_15: u8 = 15;
+pub const LEVEL_16: u8 = 16;
 /// The newest version that this build can apply.
-const KNOWN: u8 = LEVEL_15;
+const KNOWN: u8 = LEVEL_16;
 
 #[cfg(feature = "next")]
 static IS_NEXT: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
