@@ -23,14 +23,15 @@ snapshots:
   keySecret: ""
 
 # A Secret with ca.pem, node.pem and node-key.pem, or with cert-manager's ca.crt, tls.crt and tls.key. Without it, traffic between
-# nodes is not encrypted.
+# nodes is not encrypted, and any pod that reaches the peer port can act as admin, even with `auth.required`. Set it in production.
 peerTlsSecret: ""
 
 # A Secret with tls.crt and tls.key, as cert-manager writes it. With it, the ingress and the admin port serve only HTTPS.
 tlsSecret: ""
 
 auth:
-  # Requires tokens on both ports. Each pod has an admin token in /data/admin-token.
+  # Requires tokens on the ingress and the admin port. Each pod has an admin token in /data/admin-token. Only `peerTlsSecret`
+  # protects the peer port.
   required: false
   # The settings under `auth.jwt` in abide.toml, for example `{issuer: "https://login.example", audience: abide}`.
   jwt: {}
