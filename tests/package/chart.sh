@@ -61,3 +61,13 @@ has 'add Prometheus to networkPolicy.adminFrom' plain --set podMonitor.enabled=t
 
 documented_values() { sed -n '/^podMonitor:/,/^```/p' ops/manual/src/operate/monitoring.md | sed '$d'; }
 documented_values | has 'kind: PodMonitor' plain --set auth.required=true --values -
+
+notes() { helm install abide ops/package/helm --dry-run=client --set image.repository=abide "$@" | sed -n '/^NOTES:/,$p'; }
+for values in auth.required=true settings.auth.required=true auth.required=true,peerTlsSecret=certs,settings.peer.tls=allow; do
+    has 'Any pod that reaches it can join the cluster and act as admin' notes --set "$values"
+done
+has 'unknown value auth.enabled' notes --set auth.enabled=true
+has 'requires no tokens' notes --set auth.enabled=true
+lacks WARNING notes
+lacks WARNING notes --set auth=null
+lacks WARNING notes --values tests/package/values.yaml
