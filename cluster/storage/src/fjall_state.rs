@@ -1,20 +1,25 @@
 //! The state store on fjall.
 
 use std::{
+    collections::{BTreeMap, btree_map::Entry},
     ops::ControlFlow,
     path::{Path, PathBuf},
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use abide_model::level;
 use bytes::Bytes;
-use fjall::{Guard, Keyspace, OwnedWriteBatch, PersistMode, Readable as _, Snapshot};
+use fjall::{Guard, Keyspace, OwnedWriteBatch, PersistMode, Readable as _, Slice, Snapshot};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     Compaction, StateSnapshot, StateStore, StateWrite, StorageError,
     compression::{compress_row, plain_row},
     database::{Database, DatabaseOptions, STATE_CACHED_FILES, StoreDir, WORKERS},
+    long_keys::{self, KeyGroup, row_range},
     preflight, tuning,
 };
 
@@ -54,6 +59,8 @@ impl Default for FjallStateSettings {
 pub struct FjallState {
     database: Database,
     poisoned: AtomicBool,
+    /// Held from the read of a [`KeyGroup`] until its write, so that concurrent batches lose no change.
+    group_writer: Mutex<()>,
 }
 
 impl FjallState {
@@ -83,7 +90,8 @@ impl FjallState {
             workers: settings.workers,
             tuned: true,
         };
-        Ok(Self { database: Database::open(store_dir, options)?, poisoned: AtomicBool::new(false) })
+        let database = Database::open(store_dir, options)?;
+        Ok(Self { database, poisoned: AtomicBool::new(false), group_writer: Mutex::new(()) })
     }
 
     pub fn disk_bytes(&self) -> Result<u64, StorageError> {
@@ -98,37 +106,29 @@ impl FjallState {
         self.poisoned.store(true, Ordering::Release);
         self.database.indeterminate(error)
     }
-}
 
-impl StateStore for FjallState {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        self.check_alive()?;
-        let value = self.database.keyspace.get(key).and_then(|value| value.map(plain_row).transpose());
-        value.map_err(|error| self.database.read_error(error))
-    }
-
-    fn scan(
-        &self,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-    ) -> Result<(), StorageError> {
-        self.check_alive()?;
-        if from >= to {
-            return Ok(());
+    /// Replaces the writes of long keys with writes of their groups.
+    fn group_long_keys(&self, batch: Vec<StateWrite>) -> fjall::Result<Vec<StateWrite>> {
+        let mut rows = Vec::with_capacity(batch.len());
+        let mut groups = BTreeMap::<Box<[u8]>, KeyGroup>::new();
+        for (key, value) in batch {
+            let Some((head, tail)) = long_keys::split(&key) else {
+                rows.push((key, value));
+                continue;
+            };
+            let group = match groups.entry(head.into()) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(unread) => unread.insert(decode_group(self.database.keyspace.get(head)?)?),
+            };
+            group.set(tail, value);
         }
-        visit_rows(self.database.keyspace.range(from..to), visit).map_err(|error| self.database.read_error(error))
+
+        rows.extend(groups.into_iter().map(|(head, group)| (head, group.encode())));
+        Ok(rows)
     }
 
-    fn snapshot(&self) -> Result<Box<dyn StateSnapshot>, StorageError> {
-        self.check_alive()?;
-        let Database { keyspace, db, store_dir, .. } = &self.database;
-        let dir = store_dir.dir.clone();
-        Ok(Box::new(FjallSnapshot { snapshot: db.snapshot(), keyspace: keyspace.clone(), dir }))
-    }
-
-    fn write(&self, batch: Vec<StateWrite>) -> Result<(), StorageError> {
-        self.check_alive()?;
+    /// Writes `batch`, whose keys must fit into fjall.
+    fn write_rows(&self, batch: Vec<StateWrite>) -> Result<(), StorageError> {
         let Database { keyspace, db, compresses, reclaimer, .. } = &self.database;
         reclaimer.advance(keyspace);
         let compresses = compresses.load(Ordering::Acquire);
@@ -142,6 +142,45 @@ impl StateStore for FjallState {
             }
         }
         rows.commit().and_then(|()| db.persist(PersistMode::Buffer)).map_err(|error| self.poison(error))
+    }
+}
+
+impl StateStore for FjallState {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.check_alive()?;
+        let value = read_value(key, |row| self.database.keyspace.get(row));
+        value.map_err(|error| self.database.read_error(error))
+    }
+
+    fn scan(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        self.check_alive()?;
+        if from >= to {
+            return Ok(());
+        }
+        let rows = self.database.keyspace.range::<&[u8], _>(row_range(from, to));
+        visit_rows(rows, from, to, ScanOrder::Ascending, visit).map_err(|error| self.database.read_error(error))
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn StateSnapshot>, StorageError> {
+        self.check_alive()?;
+        let Database { keyspace, db, store_dir, .. } = &self.database;
+        let dir = store_dir.dir.clone();
+        Ok(Box::new(FjallSnapshot { snapshot: db.snapshot(), keyspace: keyspace.clone(), dir }))
+    }
+
+    fn write(&self, batch: Vec<StateWrite>) -> Result<(), StorageError> {
+        self.check_alive()?;
+        if batch.iter().all(|(key, _)| long_keys::split(key).is_none()) {
+            return self.write_rows(batch);
+        }
+        let _writer = self.group_writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let rows = self.group_long_keys(batch).map_err(|error| self.database.read_error(error))?;
+        self.write_rows(rows)
     }
 
     fn sync(&self) -> Result<(), StorageError> {
@@ -185,7 +224,7 @@ impl FjallSnapshot {
 
 impl StateSnapshot for FjallSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        let value = self.snapshot.get(&self.keyspace, key).and_then(|value| value.map(plain_row).transpose());
+        let value = read_value(key, |row| self.snapshot.get(&self.keyspace, row));
         value.map_err(|error| self.read_error(error))
     }
 
@@ -198,7 +237,8 @@ impl StateSnapshot for FjallSnapshot {
         if from >= to {
             return Ok(());
         }
-        visit_rows(self.snapshot.range(&self.keyspace, from..to), visit).map_err(|error| self.read_error(error))
+        let rows = self.snapshot.range::<&[u8], _>(&self.keyspace, row_range(from, to));
+        visit_rows(rows, from, to, ScanOrder::Ascending, visit).map_err(|error| self.read_error(error))
     }
 
     fn scan_backward(
@@ -210,17 +250,53 @@ impl StateSnapshot for FjallSnapshot {
         if from >= to {
             return Ok(());
         }
-        visit_rows(self.snapshot.range(&self.keyspace, from..to).rev(), visit).map_err(|error| self.read_error(error))
+        let rows = self.snapshot.range::<&[u8], _>(&self.keyspace, row_range(from, to));
+        visit_rows(rows.rev(), from, to, ScanOrder::Descending, visit).map_err(|error| self.read_error(error))
     }
 }
 
+/// Returns the value of `key`. `read` looks up a fjall row.
+fn read_value(key: &[u8], read: impl FnOnce(&[u8]) -> fjall::Result<Option<Slice>>) -> fjall::Result<Option<Bytes>> {
+    match long_keys::split(key) {
+        Some((head, tail)) => Ok(decode_group(read(head)?)?.get(tail)),
+        None => read(key)?.map(plain_row).transpose(),
+    }
+}
+
+fn decode_group(row: Option<Slice>) -> fjall::Result<KeyGroup> {
+    match row {
+        Some(row) => Ok(KeyGroup::decode(plain_row(row)?)?),
+        None => Ok(KeyGroup::default()),
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ScanOrder {
+    Ascending,
+    Descending,
+}
+
+/// Visits the keys in `from..to`. `rows` yields the fjall rows of their [`row_range`] in `order`.
 fn visit_rows(
     rows: impl Iterator<Item = Guard>,
+    from: &[u8],
+    to: &[u8],
+    order: ScanOrder,
     visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-) -> Result<(), fjall::Error> {
+) -> fjall::Result<()> {
     for row in rows {
         let (key, value) = row.into_inner()?;
-        if visit(&key, &plain_row(value)?).is_break() {
+        let value = plain_row(value)?;
+        let flow = if long_keys::split(&key).is_none() {
+            visit(&key, &value)
+        } else {
+            let mut members = KeyGroup::decode(value)?.select(&key, from, to);
+            if order == ScanOrder::Descending {
+                members.reverse();
+            }
+            members.iter().try_for_each(|(key, value)| visit(key, value))
+        };
+        if flow.is_break() {
             break;
         }
     }

@@ -29,6 +29,7 @@ mod compaction;
 mod database;
 mod files;
 mod journal;
+mod long_keys;
 mod manifest;
 mod preflight;
 mod reclaim;

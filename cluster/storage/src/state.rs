@@ -6,13 +6,15 @@ use bytes::Bytes;
 
 use crate::{Compaction, StorageError};
 
-/// A key with its partition prefix (at most 65,535 bytes in all), and its new value; `None` deletes it.
+/// A key with its partition prefix, and its new value; `None` deletes it.
 ///
 /// A value begins with its version byte, which distinguishes it from a compressed row.
 pub type StateWrite = (Box<[u8]>, Option<Bytes>);
 
 /// The state of all partitions of a node. Shared between threads; the first two bytes of a key are its partition, big
 /// endian.
+///
+/// Keys and bounds may have any length, so callers need not check what a client has passed.
 pub trait StateStore: Send + Sync + 'static {
     /// The value of `key`.
     ///

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use abide_inspect::{entry_range, unconverted_entries};
 use abide_model::collection::{CollectionRow, row_key};
 use abide_model::id::{ObjectId, PartitionKey};
-use abide_model::limits::ENTRY_KEY_BYTES_MAX;
 use abide_model::table::{Entries, Objects, States, Table as _};
 use abide_sdk::__private::{decode_entry_key, entry_key_from_json, entry_key_json};
 use abide_sql::ColumnType::{Text, U64};
@@ -46,7 +45,8 @@ fn read(source: &TableSource, scan: &mut Scan) -> ScanResult {
     let objects = source.object_ranges(scan, Objects::TAG, services(scan, "service_name"));
     let object_keys = scan.domain("service_key");
     let fields = scan.domain("field");
-    let keys = scan.domain("entry_key").values().map(|texts| texts.iter().filter_map(|json| encoded(json)).collect());
+    let encode = |json: &String| entry_key_from_json(json).ok();
+    let keys = scan.domain("entry_key").values().map(|texts| texts.iter().filter_map(encode).collect());
     source.read::<Objects>(scan, &[Objects::TAG, States::TAG, Entries::TAG], objects, |scan, view, object, row| {
         for collection in row.collections.iter().filter(|_| object_keys.allows(&object.key)) {
             let Some(field) = collection.field.as_ref().filter(|field| fields.allows(field)) else { continue };
@@ -62,10 +62,6 @@ fn read(source: &TableSource, scan: &mut Scan) -> ScanResult {
         }
         Ok(())
     })
-}
-
-fn encoded(json: &str) -> Option<Bytes> {
-    entry_key_from_json(json).ok().filter(|key| key.len() <= ENTRY_KEY_BYTES_MAX)
 }
 
 /// Returns the ranges of a collection's visible entries, or of those among `keys`.

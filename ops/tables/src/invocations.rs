@@ -75,8 +75,7 @@ impl<'a> InvocationScan<'a> {
             source,
             table,
             statuses: unfinished.filter(|kind| status.allows((table.status)(*kind))).collect(),
-            services: source::services(scan, "target_service_name")
-                .or_else(|| of_target().filter(|names| source::is_storable(&names[0]))),
+            services: source::services(scan, "target_service_name").or_else(of_target),
             service: scan.domain("target_service_name"),
             created_at: scan.domain("created_at"),
             modified_at: scan.domain("modified_at"),

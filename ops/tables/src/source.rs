@@ -21,8 +21,6 @@ use tokio::runtime::Handle;
 
 /// Maximum combinations of services and keys that are looked up one by one.
 const LOOKUPS_MAX: usize = 50_000;
-/// Longest text of a filter that becomes part of a stored key, in bytes. No name or object key is longer.
-const TEXT_BYTES_MAX: usize = 2 * abide_model::limits::KEY_BYTES_MAX;
 
 /// The name and type of a column, and its value in a row of type `R`.
 pub(super) type ColumnSpec<R> = (&'static str, ColumnType, for<'a> fn(&'a R) -> Cell<'a>);
@@ -137,7 +135,7 @@ impl TableSource {
         let keys = scan.domain("service_key");
         if let Some(keys) = keys.values().filter(|keys| keys.len() * services.len() <= LOOKUPS_MAX) {
             let mut ranges = ScanRanges::new();
-            for key in keys.iter().filter(|key| is_storable(key)) {
+            for key in keys {
                 let objects = services.iter().map(|service| prefix(&[service, key]).prefix_bounds());
                 ranges.entry(self.partition(PartitionKey::of(key))).or_default().extend(objects);
             }
@@ -146,7 +144,7 @@ impl TableSource {
         let ranges = services.iter().map(|service| {
             let mut key = prefix(&[service]);
             // Stored keys escape a zero byte. A shorter prefix is always correct.
-            keys.prefix().bytes().take(TEXT_BYTES_MAX).take_while(|byte| *byte != 0).for_each(|byte| key.u8(byte));
+            keys.prefix().bytes().take_while(|byte| *byte != 0).for_each(|byte| key.u8(byte));
             key.prefix_bounds()
         });
         self.everywhere(&ranges.collect::<Vec<_>>())
@@ -155,11 +153,7 @@ impl TableSource {
 
 /// Returns the services that the filters on `column` list.
 pub(super) fn services(scan: &Scan, column: &str) -> Option<Vec<String>> {
-    Some(scan.domain(column).values()?.iter().filter(|name| is_storable(name)).cloned().collect())
-}
-
-pub(super) fn is_storable(text: &str) -> bool {
-    text.len() <= TEXT_BYTES_MAX
+    Some(scan.domain(column).values()?.iter().cloned().collect())
 }
 
 /// Visits rows without decoding them, and counts them against the query's limits.

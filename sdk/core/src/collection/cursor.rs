@@ -74,7 +74,7 @@ impl<'a> EntryCursor<'a> {
             return replay.borrow_mut().fail(failure, Some(Next::Fail(true)));
         }
         let kind = if backward { QueryKind::Backward } else { QueryKind::Forward };
-        // The rest of a longer bound cannot change its order relative to the key of a row.
+        // A flow journals its bounds. The rest of a longer one cannot change its order relative to the key of a row.
         let [start, end] = [&self.from, &self.to].map(|bound| bound.slice(..bound.len().min(ENTRY_KEY_BYTES_MAX + 1)));
         let saved = if start < end { state.query(kind, start, end, self.page_entries) } else { EntryAnswer::default() };
         self.page_entries = (self.page_entries * 4).min(PAGE_ENTRIES_MAX);

@@ -249,7 +249,7 @@ pub(super) fn shown_key(key: &[u8]) -> String {
 
 /// Names a key in a panic, which has no metadata. Only a check before a deploy quotes it.
 pub(super) fn some_key(key: &[u8]) -> String {
-    if crate::outline::is_checking() { format!("the key {}", shown_key(key)) } else { "a key".to_owned() }
+    if crate::redact::quotes_values() { format!("the key {}", shown_key(key)) } else { "a key".to_owned() }
 }
 
 fn hidden_key<K>(stored: &[u8]) -> ! {
@@ -312,7 +312,7 @@ impl CollectionState {
         self.check_keys::<K>();
         let Some((id, source)) = self.id.zip(self.source.as_ref()) else { return };
         for other in other_spellings::<K>(key) {
-            if self.pending.contains_key(&other) || other.len() > ENTRY_KEY_BYTES_MAX || scope::is_replaying() {
+            if self.pending.contains_key(&other) || scope::is_replaying() {
                 continue;
             }
             let query = EntryQuery { kind: QueryKind::Get.into(), id, from: other, ..EntryQuery::default() };
@@ -351,6 +351,7 @@ impl CollectionState {
     pub(super) fn get(&self, key: &Bytes) -> Option<Bytes> {
         match self.pending.get(key) {
             Some(value) => value.clone(),
+            // A flow would journal the whole key, although it has no row.
             None if key.len() > ENTRY_KEY_BYTES_MAX => None,
             None => self.query(QueryKind::Get, key.clone(), Bytes::new(), 0).entries.pop()?.value,
         }
