@@ -8,3 +8,4 @@ mod conformance;
 mod damage;
 mod data_dir;
 mod journals;
+mod long_keys;
