@@ -45,7 +45,9 @@ fn first_key(json: &str) -> Result<Vec<u8>, String> {
 
 /// Returns the first encoded key after a cursor, which is the last key of the previous page.
 fn key_after(cursor: &str) -> Result<Vec<u8>, String> {
-    let key = URL_SAFE_NO_PAD.decode(cursor).ok().filter(|key| decode_entry_key(key).is_some());
+    // The decoder recurses into arrays, so a longer key could overflow the stack.
+    let is_key = |key: &Vec<u8>| key.len() <= ENTRY_KEY_BYTES_MAX && decode_entry_key(key).is_some();
+    let key = URL_SAFE_NO_PAD.decode(cursor).ok().filter(is_key);
     let mut key = key.ok_or("not a valid cursor; pass `next` of the page before, unchanged")?;
     key.push(0);
     Ok(key)
