@@ -1,6 +1,7 @@
 //! Work that time triggers: raft ticks, timers, schedules and delayed acknowledgements.
 
 mod acks;
+mod schedule_code;
 mod schedules;
 mod senders;
 mod timers;

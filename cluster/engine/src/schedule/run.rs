@@ -44,6 +44,10 @@ impl Runner {
         Self { tracer: tracer.cloned(), ..self }
     }
 
+    pub(crate) fn has_handler(&self, service: &str, handler: &str) -> bool {
+        self.registry.handler(service, handler).is_ok()
+    }
+
     /// Builds the invocation for the due time `at`. Fails if the handler is unknown or cannot be scheduled.
     pub(crate) fn run(
         &self,

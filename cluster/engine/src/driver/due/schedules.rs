@@ -9,6 +9,7 @@ use abide_model::id::{Millis, ScheduleId};
 use abide_model::table::{ScheduleRow, Schedules};
 use abide_model::view::View as _;
 
+use super::schedule_code;
 use crate::clock;
 use crate::cluster::Cluster;
 use crate::driver::fatal::{Fatal, check_read};
@@ -24,6 +25,8 @@ const RUNS_PER_PASS_SOFT_MAX: usize = 100;
 const CHUNK_POLL_MS: u64 = 250;
 /// Delay before a copy for tests checks again whether a due schedule is released, in ms.
 const RELEASE_POLL_MS: u64 = 1_000;
+/// Delay before a schedule that waits for its code checks the other nodes again, in ms.
+const CODE_POLL_MS: u64 = 1_000;
 
 /// A FIFO queue of the schedules that are due by log time.
 pub(super) struct DueSchedules {
@@ -93,9 +96,18 @@ impl DueSchedules {
             if !replicas.leads(partition) {
                 continue;
             }
-            let Some(row) = check_read(partition, replicas.view(partition).get::<Schedules>(&id))? else { continue };
+            let Some(mut row) = check_read(partition, replicas.view(partition).get::<Schedules>(&id))? else {
+                continue;
+            };
             if copy.as_ref().is_some_and(|copy| !is_released(copy, &row)) {
                 self.early.wait(id, now.plus(RELEASE_POLL_MS));
+                continue;
+            }
+            if schedule_code::must_wait(&row, &self.runner, &self.cluster) {
+                if let Some(report) = schedule_code::report_long_wait(&row, now) {
+                    replicas.propose(partition, schedule_command(id, ScheduleAction::Fire(report), row.zone_offset))?;
+                }
+                self.early.wait(id, now.plus(CODE_POLL_MS));
                 continue;
             }
             if let Some(run) = self.runner.dequeue(&row, now) {
@@ -111,6 +123,7 @@ impl DueSchedules {
                     self.early.wait(id, now.plus(CHUNK_POLL_MS));
                     continue;
                 }
+                schedule_code::allow_late_run(&mut row, &self.cluster, now);
                 let fire = self.runner.fire(&row, now, replicas.features());
                 runs += fire.runs.len();
                 let offset = row.definition.as_ref().and_then(|definition| zone_offset(&definition.spec, fire.next));
