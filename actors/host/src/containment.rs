@@ -13,6 +13,7 @@
 //! | `interruptions` | counts the steps that could not finish |
 //! | `memory` | finds the call that makes the process grow |
 //! | `silent` | lists the steps that make no progress |
+//! | `step_times` | measures steps, and decides which may start during a stop |
 //! | `warnings` | limits the log lines of each handler |
 //!
 //! A hold keeps code from starting, but drops no stored work, because that work was acknowledged. The engine refuses
@@ -39,6 +40,7 @@ pub(crate) mod marker;
 mod memory;
 mod silent;
 mod slow;
+mod step_times;
 mod stopwatch;
 mod warnings;
 pub(crate) mod watchdog;
@@ -60,6 +62,8 @@ pub use self::interruptions::{InterruptionLog, InterruptionReport};
 pub(crate) use self::lanes::{JobSource, LaneCache, LaneKey};
 pub(crate) use self::silent::SilentListing;
 pub use self::silent::SilentStep;
+pub(crate) use self::step_times::AttemptMonitor;
+pub use self::step_times::{AwaitedSteps, SHORT_STEP_TIME, StepTimes, TimeLeft};
 use crate::guard::catch;
 use crate::port::Refusal;
 
@@ -81,6 +85,7 @@ struct ContainmentInner {
     crashes: CrashFile,
     interruptions: InterruptionLog,
     silent_steps: silent::SilentSteps,
+    step_times: StepTimes,
     warnings: warnings::WarningBudget,
     /// Apart from `watchdog`, because the report of a death must not wait for a thread that allocates.
     markers: Mutex<Vec<Arc<marker::Marker>>>,
@@ -115,6 +120,12 @@ impl Containment {
     #[must_use]
     pub fn interruptions(&self) -> &InterruptionLog {
         &self.0.interruptions
+    }
+
+    #[must_use]
+    #[inline]
+    pub fn step_times(&self) -> &StepTimes {
+        &self.0.step_times
     }
 
     /// Returns the calls that block threads of this node now, oldest first.

@@ -84,6 +84,8 @@ pub enum HostEvent {
     Recover(Box<AttemptRef>),
     /// Flows have begun to wait for slots, so idle attempts should suspend.
     Crowded,
+    /// The node stops, so attempts must review the steps that wait for a thread.
+    Stopping,
     /// Stop starting new work: the node is shutting down.
     Drain,
 }

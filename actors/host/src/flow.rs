@@ -11,6 +11,7 @@ mod idle;
 mod lease;
 mod parts;
 mod pool;
+mod review;
 mod routes;
 mod silence;
 mod worker;
@@ -37,7 +38,7 @@ use abide_sdk::attempt::{Attempt, AttemptError, AttemptStart, Execution};
 
 use crate::argument;
 use crate::authorize;
-use crate::containment::marker;
+use crate::containment::{AttemptMonitor, marker};
 use crate::env::Env;
 use crate::event::{AttemptRef, StartAttempt};
 use crate::fault::AttemptFault;
@@ -68,7 +69,7 @@ type AttemptMap<T> = HashMap<InvocationId, T, foldhash::fast::RandomState>;
 /// State shared by the shard and the task of an attempt.
 struct AttemptSlot {
     reference: AttemptRef,
-    target: Target,
+    target: Rc<Target>,
     /// Present on a worker thread.
     lease: Option<LeaseGuard>,
     /// Absent once the attempt is over.
@@ -92,6 +93,13 @@ enum JournalEvent {
 impl AttemptSlot {
     fn site(&self) -> CodeSite<'_> {
         CodeSite::new(&self.target, self.reference.id)
+    }
+
+    /// Makes a deployment suspend after its running steps, because it cannot postpone single ones.
+    fn end_request(&self) {
+        if let Some(attempt) = self.attempt.borrow_mut().as_mut() {
+            attempt.wind_down(DrainMode::NoNewSteps);
+        }
     }
 
     /// Journal entries below this index are known to the code.
@@ -163,8 +171,13 @@ impl<P: Port> Flows<P> {
         if task.awaits_life() {
             return task.request_life();
         }
+        let containment = &self.env.settings.containment;
+        if task.is_remote() && containment.step_times().postpones_any(&start.work.target) {
+            // A deployment starts its steps without asking. The stop ends this attempt like any that has not begun.
+            return;
+        }
         let seen = Cell::new(start.journal_len());
-        let target = start.work.target.clone();
+        let target = Rc::new(start.work.target.clone());
         let scope = LogScope::new(id, &start.work.headers);
         let begun = match scope.run(|| authorize::recheck_flow(&self.env, &start)) {
             Ok(None) => scope.run(|| begin(&self.env, start)),
@@ -174,13 +187,15 @@ impl<P: Port> Flows<P> {
             }
             Err(fault) => Err(fault),
         };
-        let attempt = match begun {
+        let mut attempt = match begun {
             Ok(attempt) => attempt,
             Err(fault) => {
                 actix::spawn(async move { scope.around(pin!(task.fail_at_start(fault))).await });
                 return;
             }
         };
+        let monitor = AttemptMonitor::new(containment.clone(), Rc::clone(&target), self.env.settings.stop_wait);
+        attempt.set_monitor(Rc::new(monitor));
         let slot = Rc::new(AttemptSlot {
             reference,
             target,

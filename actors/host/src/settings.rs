@@ -31,6 +31,8 @@ pub struct HostSettings {
     pub idle: Duration,
     /// Idle time after which a flow is suspended.
     pub suspend_after: Duration,
+    /// Time that running steps get at a stop. A draining attempt first postpones its other steps for as long.
+    pub stop_wait: Duration,
     /// Maximum mailbox entries of one object in memory. Further ones are loaded when needed.
     pub mirror: usize,
     /// Calls that wait this long for an object's state are refused. The driver is then blocked on
@@ -81,6 +83,7 @@ impl Default for HostSettings {
             local_queue: 1024,
             idle: Duration::from_secs(60),
             suspend_after: Duration::from_secs(30),
+            stop_wait: Duration::from_secs(20),
             mirror: 256,
             load_timeout: Duration::from_secs(10),
             stop_timeout: Duration::from_secs(5),

@@ -290,7 +290,7 @@ impl<P: Port> Shard<P> {
                 self.turns.push(&self.env, StatelessTurn::Call { call, leadership, state });
             }
             HostEvent::Recover(attempt) => self.recover(&attempt),
-            HostEvent::Crowded => self.flows.wake_all(),
+            HostEvent::Crowded | HostEvent::Stopping => self.flows.wake_all(),
             HostEvent::Leading { partition, leadership } => {
                 self.leaderships.insert(partition, leadership);
                 self.send_all(partition, || ActivationInput::Leading(leadership));

@@ -69,9 +69,7 @@ pub struct AttemptYield {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum DrainMode {
-    /// Its node stays, so further steps may start beside running ones.
-    AtRest = 0,
-    /// Its node is stopping. A step starts only if the running ones cannot finish without it.
+    /// The running steps finish, and new ones wait for the next attempt. Older nodes may send 0, which reads as this.
     NoNewSteps = 1,
     /// The running steps are interrupted.
     Now = 2,

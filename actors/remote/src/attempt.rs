@@ -4,6 +4,7 @@
 //! message is always read whole.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use abide_model::protocol::{
 };
 use abide_model::table::{Awaiting, JournalRow};
 use abide_sdk::__private::RemoteFailure;
+use abide_sdk::attempt::monitor::{MonitoredStep, StepMonitor};
 use abide_sdk::attempt::{Execution, Progress};
 
 use crate::buffered::BufferedMessages;
@@ -57,10 +59,18 @@ pub(crate) struct RemoteAttempt {
     /// Journal entries below this index are in the outbox.
     delivered: u32,
     rights: HandlerRights,
-    /// The names of the steps without a result, by completion id.
-    steps: BTreeMap<u32, String>,
+    /// The steps without a result, by completion id.
+    steps: BTreeMap<u32, RemoteStep>,
+    monitor: Option<Rc<dyn StepMonitor>>,
+    /// Set once the attempt must end, while its request stays open until the next step starts or ends.
+    is_draining: bool,
     /// The journal index and success of each completion, by id. Used by protocol version 7.
     completions: BTreeMap<u32, (u32, bool)>,
+}
+
+struct RemoteStep {
+    name: String,
+    monitored: Option<MonitoredStep>,
 }
 
 /// The operations that a handler's kind permits.
@@ -161,6 +171,8 @@ impl RemoteAttempt {
             delivered: 0,
             rights,
             steps: BTreeMap::new(),
+            monitor: None,
+            is_draining: false,
             completions: BTreeMap::new(),
         };
         for (index, entry) in (0..).zip(journal) {
@@ -182,7 +194,8 @@ impl RemoteAttempt {
         if entry.code == Code::RUN
             && let Ok(run) = entry.decode::<PlainCommand>()
         {
-            self.steps.insert(run.result_completion_id, run.name);
+            let monitored = self.monitor.as_ref().map(|monitor| MonitoredStep::start(monitor, &run.name));
+            self.steps.insert(run.result_completion_id, RemoteStep { name: run.name, monitored });
         }
         if entry.code.is_notification()
             && let Ok(Notification { id: Some(NotificationId::Completion(id)), result }) = entry.decode()
@@ -313,6 +326,9 @@ impl Execution for RemoteAttempt {
                 Poll::Pending => break,
                 Poll::Ready(Some(ExchangeEvent::Message(frame))) => {
                     let code = frame.message.code;
+                    if self.is_draining && matches!(code, Code::RUN | Code::PROPOSE_RUN_COMPLETION) {
+                        self.outbox.close();
+                    }
                     self.receive(frame).map(|()| code)
                 }
                 // Only an oversized entry ends the invocation here, which would leave the object half changed.
@@ -375,15 +391,28 @@ impl Execution for RemoteAttempt {
     }
 
     fn open_steps(&self) -> Option<OpenSteps> {
-        OpenSteps::of(self.steps.values().map(String::as_str))
+        OpenSteps::of(self.steps.values().map(|step| step.name.as_str()))
     }
 
-    /// The end of the request makes the deployment suspend after its running steps. It then receives no results, so a
-    /// node that stays waits for those steps first.
+    /// The end of the request makes the deployment suspend after its running steps. It then receives no results, not even
+    /// the timeout of a step. A node that stays therefore waits until a step starts or ends.
     fn wind_down(&mut self, drain_mode: DrainMode) {
-        if self.gate.is_none() && (drain_mode > DrainMode::AtRest || self.steps.is_empty()) {
+        if self.gate.is_some() {
+            return;
+        }
+        self.is_draining = true;
+        let is_stopping = self.monitor.as_ref().is_none_or(|monitor| monitor.is_stopping());
+        if is_stopping || drain_mode == DrainMode::Now || self.steps.is_empty() {
             self.outbox.close();
         }
+    }
+
+    fn set_monitor(&mut self, monitor: Rc<dyn StepMonitor>) {
+        // The deployment runs these steps of the journal again.
+        for step in self.steps.values_mut() {
+            step.monitored = Some(MonitoredStep::start(&monitor, &step.name));
+        }
+        self.monitor = Some(monitor);
     }
 
     fn has_begun(&self) -> bool {

@@ -329,7 +329,7 @@ pub struct Handlers {
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
     pub stuck_after: Duration,
-    /// Time for which a stopping node waits for its running steps, at most 1h. Steps that take longer run again.
+    /// Time for which a stopping node waits for running steps and open calls, at most 1h. Longer steps run again.
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
     pub stop_wait: Duration,

@@ -358,7 +358,7 @@ impl Driver {
         self.replicas.retry_fetches(&mut self.disk)?;
         self.requests.drop_abandoned();
         self.inputs.read_ahead.tick();
-        self.replicas.check_disk(&mut self.disk)?;
+        self.check_disk()?;
         self.due.pace_senders(&self.host);
         self.replicas.poll_snapshots()?;
         self.handovers.tick(&mut self.replicas, &mut self.attempts, &mut self.host)?;
@@ -367,6 +367,18 @@ impl Driver {
         self.attempts.publish_crowding(&mut self.host);
         self.attempts.recover(&self.replicas, &mut self.host)?;
         self.attempts.end_broken_delegations(&mut self.replicas, &mut self.host)
+    }
+
+    /// Moves leaders away from a slow or almost full disk. Runs on every tick and after every long sync.
+    fn check_disk(&mut self) -> Result<(), Fatal> {
+        let Self { handovers, replicas, attempts, host, disk, .. } = self;
+        for (partition, to) in replicas.check_disk(disk)? {
+            handovers.begin_urgently(partition, to, replicas, attempts, host)?;
+        }
+        if disk.hangs() {
+            attempts.interrupt_draining(host);
+        }
+        Ok(())
     }
 
     /// Sleeps until an input arrives or work is due.
@@ -440,6 +452,8 @@ impl Driver {
             Event::SlotWait(id, responder) => drop(responder.send(attempts.awaited_limit(id))),
             Event::Rewrite(responder) => replicas.begin_rewrite(responder, &mut self.disk)?,
             Event::Retire(done) => {
+                host.handle().containment().step_times().begin_stop();
+                host.broadcast(|| HostEvent::Stopping);
                 attempts.stop_accepting();
                 attempts.drain(DrainMode::NoNewSteps, host);
                 self.handovers.retire(done);
@@ -447,7 +461,7 @@ impl Driver {
                 self.peers.make_status_due();
             }
             Event::Stopping(phase, responder) => {
-                let report = phase.run(&mut self.handovers, replicas, requests, attempts, host)?;
+                let report = phase.run(&mut self.handovers, replicas, attempts, host)?;
                 drop(responder.send(report));
             }
             Event::Stop => self.inputs.ended = true,
@@ -550,6 +564,10 @@ impl Driver {
             while let Some(output) = self.replicas.take_output(id) {
                 self.on_output(id, output)?;
             }
+        }
+        if written.was_long {
+            // Hand over before further proposals wait for this disk.
+            self.check_disk()?;
         }
         self.peers.flush();
         Ok(())

@@ -72,13 +72,14 @@ use abide_host::argument::{self, NewArgument};
 use abide_host::trace::Tracer;
 use abide_host::{Completion, HostHandle, Refusal};
 use abide_inspect::LetterAddress;
+use abide_macros::boxed;
 use abide_model::command::{
     self, Body, Control, Form, Invoke, LetterCommand, MigrationMark, Signal, StateEdit, Target,
 };
 use abide_model::effect::Answer;
 use abide_model::error::UNSUPPORTED;
 use abide_model::hold::CodeSite;
-use abide_model::id::{AwakeableId, InvocationId, Millis, ObjectId, PartitionId, PartitionKey};
+use abide_model::id::{AwakeableId, InvocationId, Millis, NodeId, ObjectId, PartitionId, PartitionKey};
 use abide_model::level;
 use abide_model::protocol::{Failure, SignalId, SignalResult, caller};
 use abide_sdk::service::Kind;
@@ -113,16 +114,17 @@ pub use self::search::Search;
 use self::serve::Serving;
 pub use self::snapshots::Snapshots;
 pub use self::sources::{BrokerError, Brokers, RecordHandler, SeekTarget, StoredSources, SubscriptionSources};
-pub use self::stopping::StepWait;
+pub use self::stopping::{StepWait, StopRole};
 pub use self::usage::QuotaUsage;
 pub use self::validate::Validator;
 use self::watch::Watches;
 pub use self::watch::{EvaluationWindow, Subscription, is_watchable_turn};
 use crate::clock;
+use crate::cluster::wire::PeerRequest;
 use crate::cluster::{Cluster, NotReady, PeerRequester, ReadyScope, Route};
 use crate::driver::DriverHandle;
 use crate::random;
-use crate::request::{Accepted, EngineError, Freshness, InvokeRequest, Pending, Retention};
+use crate::request::{Accepted, EngineError, Freshness, InvokeRequest, Pending, Retention, WaitingCallers};
 use crate::tasks::Tasks;
 use crate::transport::Transport;
 
@@ -157,6 +159,7 @@ struct EngineInner {
     sources: SubscriptionSources,
     /// Forwarded invocations in flight on this node.
     serving: Serving,
+    callers: Arc<WaitingCallers>,
 }
 
 /// The resources for sending requests to other nodes.
@@ -250,6 +253,7 @@ impl Engine {
             projections,
             sources,
             serving: Serving::default(),
+            callers: Arc::default(),
         });
         inner.router.host().queries().connect(&inner);
         Self(inner)
@@ -440,7 +444,7 @@ impl Engine {
             Some(freshness) => self.0.router.invoke_read(partition, form, invoke, freshness)?,
             None => self.0.router.invoke_with(partition, form, invoke, submission)?,
         };
-        Ok((id, receiver))
+        Ok((id, receiver.counted(self.0.callers.enter())))
     }
 
     /// Submits a one-way invocation and returns once it is durable.
@@ -522,6 +526,7 @@ impl Engine {
 
     /// Waits for the result of an invocation. Fails with [`EngineError::NotFound`] for an unknown id.
     pub async fn attach(&self, id: InvocationId) -> Result<Completion, EngineError> {
+        let _caller = self.0.callers.enter();
         let attach = || self.0.router.route_attach(self.0.router.partition(id), id);
         let first = found(id, attach().await)?;
         if !first.outcome.refused_another_caller(&[]) {
@@ -713,7 +718,17 @@ impl Engine {
     /// Begins the wait of a stopping node for its steps.
     #[must_use]
     pub fn step_wait(&self) -> StepWait {
-        StepWait::begin(self.0.router.clone())
+        StepWait::begin(self.0.router.clone(), Arc::clone(&self.0.callers))
+    }
+
+    /// Makes another node finish its requests before its removal, and waits for that up to `timeout`.
+    ///
+    /// # Errors
+    /// Fails if the node is unreachable, or its build does not know the request.
+    #[boxed]
+    pub async fn request_leave(&self, node: NodeId, timeout: Duration) -> Result<(), EngineError> {
+        self.0.router.request(node, PeerRequest::Leave(true), timeout).await?;
+        Ok(())
     }
 
     /// Sends a command to the partition's leader and waits for its answer.

@@ -1,6 +1,7 @@
 //! Requests to the engine, with their results and errors.
 
 pub mod anonymous;
+mod callers;
 pub(crate) mod client_error;
 mod freshness;
 mod pending;
@@ -13,6 +14,7 @@ use abide_model::protocol::{Failure, Header};
 use bytes::Bytes;
 
 pub use abide_host::Retention;
+pub(crate) use callers::WaitingCallers;
 pub use freshness::{Freshness, UnknownFreshness};
 pub use pending::Pending;
 pub(crate) use pending::ResultReceiver;

@@ -117,7 +117,7 @@ impl ReservedPort {
     pub fn listen(self) -> Result<Listener, BindError> {
         let Self { socket, addr, name } = self;
         let socket = socket.listen(BACKLOG).map_err(|source| BindError { addr, door: name, source })?;
-        Ok(Listener { socket, addr, tls: None })
+        Ok(Listener { socket, addr, tls: None, drain_start: None })
     }
 }
 
@@ -126,6 +126,7 @@ pub struct Listener {
     socket: TcpListener,
     addr: SocketAddr,
     tls: Option<Arc<ListenerTls>>,
+    drain_start: Option<Stop>,
 }
 
 impl Listener {
@@ -144,6 +145,11 @@ impl Listener {
 
     pub fn with_tls(self, tls: Option<Arc<ListenerTls>>) -> Self {
         Self { tls, ..self }
+    }
+
+    /// Lets requests in flight continue after the port has closed. Their time limit begins only with `start`.
+    pub fn with_drain_start(self, start: Stop) -> Self {
+        Self { drain_start: Some(start), ..self }
     }
 
     /// Serves `router` until `stop` is requested. Each request has a [`ClientAddr`].
@@ -210,7 +216,13 @@ impl Listener {
                 None => pool.refuse(stream, self.tls.as_deref()),
             }
         }
-        Drained { cut: pool.drain(drain).await }
+        let expiry = async {
+            if let Some(start) = &self.drain_start {
+                start.requested().await;
+            }
+            sleep(drain).await;
+        };
+        Drained { cut: pool.drain(expiry).await }
     }
 }
 

@@ -29,6 +29,7 @@ pub(crate) mod crashes;
 mod disk;
 mod drivers;
 mod last_words;
+mod leave;
 mod memory;
 mod ports;
 mod runtimes;
@@ -201,6 +202,8 @@ pub fn start_failure_message(error: &StartError) -> String {
 pub struct Node {
     engine: Engine,
     ingress: Ingress,
+    /// Closes the port of the ingress. Its requests in flight continue until `stop`, and for a few seconds after it.
+    close_ingress: Stop,
     stop: Stop,
     health: Health,
     addresses: ListenAddresses,

@@ -243,7 +243,8 @@ impl ServerBuilder {
             let schedules = Some(self.schedules.into_iter().map(|schedule| schedule.name).collect());
             let registry = self.registry.build();
             let columns = Some(self.projections.into_columns(&registry));
-            let build = NewBuild { registry, schedules, columns, fingerprint: check::fingerprint().ok() };
+            let fingerprint = check::fingerprint().ok();
+            let build = NewBuild { schedules, columns, fingerprint, ..NewBuild::of(registry) };
             return ExitCode::from(check::run(&build, &flags, &mut std::io::stdout()));
         }
         let config = match Config::parse(flags.iter().cloned(), std::env::vars_os()) {
@@ -456,8 +457,8 @@ impl Running {
         self.0.removed().await
     }
 
-    /// Stops the node after `ingress.shutdown_delay`. Running steps get `handlers.stop_wait` to finish, and requests in
-    /// flight up to 5 s.
+    /// Stops the node after `ingress.shutdown_delay`. Running steps and waiting callers share `handlers.stop_wait`, and
+    /// later requests get up to 5 s.
     pub async fn stop(self) {
         blocking(move || self.0.stop()).await;
     }

@@ -15,6 +15,8 @@
 pub mod blocking;
 mod compare;
 mod latest;
+#[doc(hidden)]
+pub mod monitor;
 pub(crate) mod probe;
 pub(crate) mod replay;
 pub(crate) mod scope;
@@ -59,6 +61,7 @@ use crate::state::StateError;
 use crate::state::capture::capture_write;
 use crate::state::readers::{READERS, needs_other_code};
 use crate::state::rules::StateLevel;
+use monitor::StepMonitor;
 use replay::{AttemptFailure, Replay};
 
 /// Name of the metadata in which the failure of an attempt carries the failure counts of its steps.
@@ -186,6 +189,21 @@ pub trait Execution {
     /// Restricts the start of further steps, so that the attempt can end. Call it before each poll from then on.
     #[doc(hidden)]
     fn wind_down(&mut self, _drain_mode: DrainMode) {}
+
+    /// Reports the steps to `monitor`. Call it before the first poll.
+    #[doc(hidden)]
+    fn set_monitor(&mut self, _monitor: Rc<dyn StepMonitor>) {}
+
+    /// Returns whether a step is postponed, or waits for a thread.
+    #[doc(hidden)]
+    fn has_waiting_steps(&self) -> bool {
+        false
+    }
+
+    /// Makes the next poll decide anew on those steps. Call it at each [`monitor::REVIEW_INTERVAL`] while the attempt
+    /// drains or the node stops.
+    #[doc(hidden)]
+    fn review_steps(&mut self) {}
 
     /// Returns whether code has started the invocation, which pins it to that version.
     fn has_begun(&self) -> bool {
@@ -492,6 +510,18 @@ impl Execution for Attempt {
 
     fn wind_down(&mut self, drain_mode: DrainMode) {
         self.replay.borrow_mut().wind_down(drain_mode);
+    }
+
+    fn set_monitor(&mut self, monitor: Rc<dyn StepMonitor>) {
+        self.replay.borrow_mut().set_monitor(monitor);
+    }
+
+    fn has_waiting_steps(&self) -> bool {
+        self.replay.borrow().has_waiting_steps()
+    }
+
+    fn review_steps(&mut self) {
+        self.replay.borrow_mut().review_steps();
     }
 
     fn salvage(&mut self) -> Vec<RawMessage> {

@@ -248,6 +248,8 @@ impl Flow {
     /// Makes the changes of the object durable, so that returning an error does not drop them. The journal shows a step
     /// `save`. In a handler with `eager_steps`, the next step waits for the commit of all earlier ones.
     ///
+    /// It also creates the object if all fields still have their default values. Other operations do not.
+    ///
     /// Await it in a handler or a [helper](macro@crate::helper). It cannot save the changes of a plain method or an
     /// `async` block.
     ///
@@ -301,7 +303,7 @@ impl Flow {
 
     /// Waits until `time`. The timer survives restarts.
     pub fn sleep_until(&self, time: Millis) -> Slept {
-        self.begin_sleep(time, Replay::begin_completion)
+        self.begin_sleep(time, |replay, completion| replay.begin_sleep(completion, time))
     }
 
     fn begin_sleep(&self, time: Millis, begin: impl FnOnce(&mut Replay, u32) -> OpId) -> Slept {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::hold::{CodePhase, CodeSite, HoldScope};
-use abide_sdk::attempt::blocking::{BlockingJob, BlockingOutput, BlockingThreads};
+use abide_sdk::attempt::blocking::{BlockingJob, BlockingOutput, BlockingThreads, JobState};
 use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -38,10 +38,10 @@ impl ThreadPermits {
 }
 
 impl BlockingThreads for Containment {
-    fn run(&self, job: BlockingJob) -> LocalBoxFuture<'static, Option<BlockingOutput>> {
+    fn run(&self, job: BlockingJob, state: Arc<JobState>) -> LocalBoxFuture<'static, Option<BlockingOutput>> {
         let (reply, output) = oneshot::channel();
         let scope = marker::current().site.lock().clone();
-        let call = BlockingCall { containment: self.clone(), scope, log: LogScope::current(), job, reply };
+        let call = BlockingCall { containment: self.clone(), scope, log: LogScope::current(), job, state, reply };
         // A flow may stop polling a step. The wait is a separate task, so that such a step keeps no unused permit.
         tokio::spawn(call.start());
         Box::pin(async { Some(output.await.ok()?.unwrap_or_else(|panic| panic.resume())) })
@@ -53,6 +53,7 @@ struct BlockingCall {
     scope: HoldScope,
     log: Option<LogScope>,
     job: BlockingJob,
+    state: Arc<JobState>,
     reply: oneshot::Sender<Result<BlockingOutput, CaughtPanic>>,
 }
 
@@ -64,7 +65,7 @@ impl BlockingCall {
                 let _entered = marker::enter(self.scope.as_site(), CodePhase::Step);
                 return drop(Guarded::new(self.job));
             }
-            permit = wait_for_start(&self.containment, &self.scope) => permit,
+            permit = wait_for_start(&self.containment, &self.scope, &self.state) => permit,
         };
         let thread = std::thread::Builder::new().name("abide-step".into()).stack_size(STACK_BYTES);
         let runtime = Handle::current();
@@ -87,11 +88,11 @@ impl BlockingCall {
     }
 }
 
-/// Waits for a thread, and for the end of any hold that has begun meanwhile.
-async fn wait_for_start(containment: &Containment, scope: &HoldScope) -> OwnedSemaphorePermit {
+/// Waits for a thread, and for the end of any hold or postponement that has begun meanwhile.
+async fn wait_for_start(containment: &Containment, scope: &HoldScope, state: &JobState) -> OwnedSemaphorePermit {
     loop {
         let permit = wait_for_thread(containment, scope).await;
-        if containment.holds().find(|| scope.as_site()).is_none() {
+        if containment.holds().find(|| scope.as_site()).is_none() && state.start() {
             return permit;
         }
         drop(permit);
@@ -137,10 +138,11 @@ mod tests {
     ) -> LocalBoxFuture<'static, Option<BlockingOutput>> {
         marker::current().attach();
         let _entered = marker::enter(CodeSite { service: "S", handler, ..CodeSite::default() }, CodePhase::Flow);
-        containment.run(Box::new(|| {
+        let job: BlockingJob = Box::new(|| {
             action();
             Box::new(())
-        }))
+        });
+        containment.run(job, Arc::default())
     }
 
     /// Asserts that a step of `handler` waits while another handler runs, and that it never runs once it is dropped.

@@ -26,6 +26,7 @@ use super::alarm::RetryAlarm;
 use super::halt::{Halt, HaltStep};
 use super::idle::IdleTimer;
 use super::parts::parts;
+use super::review::ReviewTimer;
 use super::silence::SilenceWatch;
 use super::{AttemptSlot, JournalEvent, submit_with_retries};
 use crate::authorize::FlowOwner;
@@ -146,6 +147,10 @@ impl<P: Port> AttemptTask<P> {
         self.fail(fault, None, || true).await;
     }
 
+    pub(super) fn is_remote(&self) -> bool {
+        self.is_remote
+    }
+
     pub(super) fn awaits_life(&self) -> bool {
         self.owner.as_ref().is_some_and(|owner| owner.awaits_life)
     }
@@ -171,6 +176,7 @@ impl<P: Port> AttemptTask<P> {
         let mut idle_timer =
             IdleTimer::new(self.env.settings.suspend_after, self.weight.as_ref().and_then(Weight::contention));
         let mut halt = Halt::default();
+        let mut review = ReviewTimer::default();
         loop {
             let alive = || slot.is_alive();
             let mut silence = SilenceWatch::default();
@@ -178,9 +184,12 @@ impl<P: Port> AttemptTask<P> {
                 if let Some(alarm) = &mut self.alarm {
                     alarm.arm(self.env.now(), cx);
                 }
+                if self.is_remote && self.env.settings.containment.step_times().postpones_any(&slot.target) {
+                    slot.end_request();
+                }
                 // Other handlers run on this thread between two polls.
                 let _ = take_caller_read();
-                let polled = poll(slot, &self.env, &mut idle_timer, &mut halt, cx);
+                let polled = poll(slot, &self.env, &mut idle_timer, &mut halt, &mut review, cx);
                 if let Some(owner) = self.owner.as_mut().filter(|_| take_caller_read()) {
                     owner.note_caller_read(&self.env);
                 }
@@ -569,6 +578,7 @@ fn poll<P: Port>(
     env: &Env<P>,
     idle_timer: &mut IdleTimer,
     halt: &mut Halt,
+    review: &mut ReviewTimer,
     cx: &mut Context<'_>,
 ) -> Poll<PollOutcome> {
     let containment = &env.settings.containment;
@@ -590,6 +600,8 @@ fn poll<P: Port>(
         idle_timer.restart();
     }
     let _entered = marker::enter(slot.site(), CodePhase::Flow);
+    let may_postpone = slot.drain_mode.get().is_some() || containment.step_times().is_stopping();
+    let is_review_due = may_postpone && review.is_due();
     let mut progress = catch(|| {
         for events in events {
             match events {
@@ -601,8 +613,14 @@ fn poll<P: Port>(
         if let Some(drain_mode) = slot.drain_mode.get() {
             attempt.wind_down(drain_mode);
         }
+        if is_review_due {
+            attempt.review_steps();
+        }
         attempt.poll(cx)
     });
+    if may_postpone && progress.is_ok() && attempt.has_waiting_steps() {
+        review.arm(is_review_due, cx);
+    }
     let is_waiting = matches!(&progress, Ok(Progress::Pending { messages, waiting: Some(_) }) if messages.is_empty());
     let is_idle = is_waiting && !halt.has_begun() && idle_timer.poll(containment, cx).is_ready();
     if is_idle && let Some(latest) = catch(|| attempt.poll_before_suspension(cx)).transpose() {

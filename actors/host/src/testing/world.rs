@@ -606,6 +606,7 @@ fn key_of(event: &HostEvent) -> PartitionKey {
         HostEvent::Drain
         | HostEvent::Finish { .. }
         | HostEvent::Crowded
+        | HostEvent::Stopping
         | HostEvent::Recover(_)
         | HostEvent::Leading { .. }
         | HostEvent::Lost { .. } => {

@@ -46,8 +46,6 @@ pub(super) struct Requests {
     activations: u64,
     completions: metrics::Completions,
     flow_times: FlowTimes,
-    /// Set when the node stops. It could not finish further flows for their callers.
-    refuses_flows: bool,
 }
 
 impl Requests {
@@ -60,7 +58,6 @@ impl Requests {
             activations: 0,
             completions,
             flow_times: FlowTimes::default(),
-            refuses_flows: false,
         }
     }
 
@@ -148,7 +145,7 @@ impl Requests {
                 query.refuse(refusal);
                 Ok(())
             }
-            Query::Call { ref invoke, .. } if self.refuses_flows && is_flow(invoke.target.as_ref()) => {
+            Query::Call { ref invoke, .. } if is_too_late(invoke.target.as_ref(), host) => {
                 query.refuse(Refusal::ShuttingDown);
                 Ok(())
             }
@@ -387,21 +384,6 @@ impl Requests {
         self.waiters.in_flight()
     }
 
-    pub(super) fn refuse_flows(&mut self) {
-        self.refuses_flows = true;
-    }
-
-    /// Returns whether a caller waits for a stored invocation: a flow, or a turn that may be queued behind one.
-    pub(super) fn has_callers(&self, replicas: &Replicas) -> Result<bool, Fatal> {
-        for id in self.waiters.awaited() {
-            let partition = replicas.partition_of(id.partition_key);
-            if is_active(partition, id, replicas)? {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
     pub(super) fn activity(&self) -> &Activity {
         self.completions.activity()
     }
@@ -497,8 +479,9 @@ fn refuse_job(job: Job, leads: bool, attempts: &mut Attempts, host: &mut HostQue
     }
 }
 
-fn is_flow(target: Option<&Target>) -> bool {
-    target.is_some_and(|target| target.form() == Form::Flow)
+/// Returns whether the node stops before it could answer a call of `target`.
+fn is_too_late(target: Option<&Target>, host: &HostQueue) -> bool {
+    target.is_some_and(|target| host.handle().containment().step_times().refuses_call(target))
 }
 
 /// Returns whether the local replica satisfies `freshness` without a read round.

@@ -1,81 +1,116 @@
-//! Lets the running steps of a stopping node finish (decision 0043).
+//! Lets the running steps and the waiting callers of a stopping node finish (decision 0043).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::Refusal;
+use abide_host::containment::{AwaitedSteps, SHORT_STEP_TIME, StepTimes, TimeLeft};
 use abide_macros::boxed;
 use abide_model::command::{Body, Control};
-use abide_model::id::{InvocationId, PartitionId};
+use abide_model::id::PartitionId;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::route::RequestRouter;
+use crate::cluster::Route;
 use crate::driver::{StopPhase, StopReport};
+use crate::request::WaitingCallers;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Time after which the log first names the awaited steps. Most stops end sooner.
+/// Time after which the log first names the awaited work. Most stops end sooner.
 const NOTICE_DELAY: Duration = Duration::from_millis(300);
 const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
-/// Time in which a handler thread describes an idle attempt.
-const IDLE_ANSWER_TIME: Duration = Duration::from_millis(100);
-/// Time that the steps which are cut off have for their records.
+/// Time that the interrupted steps have for their records.
 const RECORD_TIME: Duration = Duration::from_secs(1);
+/// A new call may have several steps, so each must fit this many times into the remaining time.
+const STEPS_PER_CALL: u32 = 3;
+
+/// The duty of a node while it waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopRole {
+    /// It accepts new requests, because no other node could answer them.
+    Serving,
+    /// It only finishes the work that it has.
+    Closed,
+}
 
 /// The wait of a stopping node. The caller bounds each method by dropping its future.
 pub struct StepWait {
     router: RequestRouter,
+    callers: Arc<WaitingCallers>,
 }
 
 impl StepWait {
     /// Asks the peers that stop at the same time to stay, because the results of the steps need a quorum.
-    pub(super) fn begin(router: RequestRouter) -> Self {
+    pub(super) fn begin(router: RequestRouter, callers: Arc<WaitingCallers>) -> Self {
         router.cluster().set_awaits_steps(true);
-        Self { router }
+        Self { router, callers }
     }
 
-    /// Lets the flows for which callers wait run on, and refuses further calls of flows. Returns `false` if they wait
-    /// for other things than steps.
+    /// Returns whether this node still leads a partition, because that has no successor.
+    #[must_use]
+    pub fn leads_any(&self) -> bool {
+        let cluster = self.router.cluster();
+        let is_led = |partition| cluster.route(PartitionId(partition)) == Route::Here;
+        cluster.is_alone() || (0..self.router.partitions()).any(is_led)
+    }
+
+    /// Waits for the running steps and the waiting callers, and then for the long steps that have started meanwhile.
+    /// Steps that are unlikely to end before `deadline` do not start.
     #[boxed]
-    pub async fn serve_callers(&self) -> bool {
+    pub async fn finish_work(&self, role: StopRole, deadline: Instant) {
+        self.step_times().mark(self.leads_any());
+        let time_left = || deadline.saturating_duration_since(Instant::now()).max(SHORT_STEP_TIME);
+        let mut notice = WaitNotice::new(deadline);
+
+        // The node stays for its running steps anyway, so new work may use that time.
+        while role == StopRole::Serving {
+            let for_calls = (time_left() / STEPS_PER_CALL).max(SHORT_STEP_TIME);
+            let steps = self.step_times().restrict(TimeLeft { for_steps: time_left(), for_calls });
+            if !steps.has_marked {
+                break;
+            }
+            notice.pause(steps.handlers, 0).await;
+        }
+
+        // The flows of the accepted calls still need their steps.
+        self.callers.close();
+        while let callers @ 1.. = self.callers.count() {
+            let steps = self.step_times().restrict(TimeLeft { for_steps: time_left(), for_calls: SHORT_STEP_TIME });
+            notice.pause(steps.handlers, callers).await;
+        }
+
         loop {
-            let report = self.request(StopPhase::ServeCallers).await;
-            if !report.has_callers {
-                return true;
+            let steps = self.allow_only_short_steps();
+            let draining = self.request(StopPhase::Serve).await.unfinished;
+            if steps.handlers.is_empty() && draining.is_empty() {
+                return;
             }
-            if report.unfinished.is_empty() && !self.is_any_busy(report.running).await {
-                return false;
-            }
-            sleep(POLL_INTERVAL).await;
+            notice.pause(if draining.is_empty() { steps.handlers } else { draining }, 0).await;
         }
     }
 
-    async fn is_any_busy(&self, attempts: Vec<InvocationId>) -> bool {
-        for id in attempts {
-            if !matches!(timeout(IDLE_ANSWER_TIME, self.router.host().waiting(id)).await, Ok(Some(_))) {
-                return true;
-            }
-        }
-        false
+    /// Postpones all steps that would prolong the stop. Call it if [`StepWait::finish_work`] has not ended by itself.
+    pub fn allow_only_short_steps(&self) -> AwaitedSteps {
+        self.step_times().restrict(TimeLeft { for_steps: SHORT_STEP_TIME, for_calls: SHORT_STEP_TIME })
     }
 
-    /// Starts no further steps, and waits until the results of the running ones have committed. The log names them, and
-    /// the time until `deadline`.
+    /// Drains all attempts, and waits until the results of their steps have committed.
     #[boxed]
     pub async fn finish_steps(&self, deadline: Instant) {
-        let mut notice_at = Instant::now() + NOTICE_DELAY;
+        let mut notice = WaitNotice::new(deadline);
         loop {
-            let unfinished = self.request(StopPhase::FinishSteps).await.unfinished;
+            let unfinished = self.request(StopPhase::Drain).await.unfinished;
             if unfinished.is_empty() {
                 return self.router.cluster().set_awaits_steps(false);
             }
-            if Instant::now() >= notice_at {
-                notice_at += NOTICE_INTERVAL;
-                let seconds_left = deadline.saturating_duration_since(Instant::now()).as_secs();
-                tracing::info!(flows = summary(unfinished), seconds_left, "waiting for running steps");
-            }
-            sleep(POLL_INTERVAL).await;
+            notice.pause(unfinished, 0).await;
         }
+    }
+
+    fn step_times(&self) -> &StepTimes {
+        self.router.host().containment().step_times()
     }
 
     /// Waits while another stopping node waits for its steps.
@@ -86,13 +121,13 @@ impl StepWait {
         }
     }
 
-    /// Cuts off the remaining steps, and records the end of this node's leaderships.
+    /// Interrupts the remaining steps, and records the end of this node's leaderships.
     #[boxed]
     pub async fn end(self) {
         let record = async {
             let mut phase = StopPhase::Interrupt;
             while !self.request(phase).await.unfinished.is_empty() {
-                phase = StopPhase::FinishSteps;
+                phase = StopPhase::Drain;
                 sleep(POLL_INTERVAL).await;
             }
             // An order without a target changes nothing, and commits after the records.
@@ -115,15 +150,40 @@ impl StepWait {
                     Err(_) => break StopReport::default(),
                 }
             };
-            all.has_callers |= report.has_callers;
-            all.running.extend(report.running);
             all.unfinished.extend(report.unfinished);
         }
         all
     }
 }
 
-/// Counts the attempts of each handler, as in `2 of Shop/pay, 1 of Shop/ship`.
+/// Names the awaited work in the log at intervals.
+struct WaitNotice {
+    due: Instant,
+    deadline: Instant,
+}
+
+impl WaitNotice {
+    fn new(deadline: Instant) -> Self {
+        Self { due: Instant::now() + NOTICE_DELAY, deadline }
+    }
+
+    /// Logs the work if a notice is due, and sleeps until the next check.
+    async fn pause(&mut self, handlers: Vec<String>, callers: usize) {
+        let now = Instant::now();
+        if now >= self.due {
+            self.due = now + NOTICE_INTERVAL;
+            let seconds_left = self.deadline.saturating_duration_since(now).as_secs();
+            if handlers.is_empty() {
+                tracing::info!(callers, seconds_left, "waiting for the results of open calls");
+            } else {
+                tracing::info!(flows = summary(handlers), seconds_left, "waiting for running steps");
+            }
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Counts the entries of each handler, as in `2 of Shop/pay, 1 of Shop/ship`.
 fn summary(handlers: Vec<String>) -> String {
     let mut counts = BTreeMap::<String, usize>::new();
     for handler in handlers {

@@ -10,6 +10,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
+use super::callers::WaitingCaller;
+
 pub(crate) type ResultReceiver = oneshot::Receiver<Result<Completion, Refusal>>;
 
 /// Times that a trusted call starts again because the request that it joined was refused.
@@ -21,7 +23,10 @@ type Retry = Box<dyn FnOnce(Refusal) -> ResultReceiver + Send + Sync>;
 /// Resolves to the result of a call. An error means that the outcome is unknown.
 ///
 /// A call to a local leader needs no task. It starts one only if leadership moves, and only once this future is polled.
-pub struct Pending(PendingState);
+pub struct Pending {
+    state: PendingState,
+    _caller: WaitingCaller,
+}
 
 enum PendingState {
     Submitted {
@@ -57,21 +62,34 @@ impl JoiningCall {
 }
 
 impl Pending {
+    fn new(state: PendingState) -> Self {
+        Self { state, _caller: WaitingCaller::default() }
+    }
+
+    /// Makes a stopping node wait for this call.
+    pub(crate) fn counted(self, caller: WaitingCaller) -> Self {
+        Self { state: self.state, _caller: caller }
+    }
+
     pub(crate) fn with_retry(
         receiver: ResultReceiver,
         retry: impl FnOnce(Refusal) -> ResultReceiver + Send + Sync + 'static,
     ) -> Self {
-        Self(PendingState::Submitted { receiver, retry: Some(Box::new(retry)) })
+        Self::new(PendingState::Submitted { receiver, retry: Some(Box::new(retry)) })
     }
 
     pub(crate) fn from_future(result: impl Future<Output = Result<Completion, Refusal>> + Send + 'static) -> Self {
-        Self(PendingState::Checked(Mutex::new(Box::pin(result))))
+        Self::new(PendingState::Checked(Mutex::new(Box::pin(result))))
     }
 
     /// Makes a trusted call start again if its result only refuses an outside caller.
     #[must_use]
     pub(crate) fn past_refusals(self, restart: impl Fn() -> Result<Self, Refusal> + Send + Sync + 'static) -> Self {
-        Self(PendingState::Joining(Box::new(JoiningCall { current: self, restart: Box::new(restart), restarts: 0 })))
+        Self::new(PendingState::Joining(Box::new(JoiningCall {
+            current: self,
+            restart: Box::new(restart),
+            restarts: 0,
+        })))
     }
 
     /// Returns the final receiver. Tests without peers use it to wait on a plain thread.
@@ -81,7 +99,7 @@ impl Pending {
     #[cfg(any(test, feature = "testing"))]
     #[must_use]
     pub fn into_receiver(self) -> ResultReceiver {
-        match self.0 {
+        match self.state {
             PendingState::Submitted { receiver, retry: None } => receiver,
             PendingState::Joining(call) => call.current.into_receiver(),
             _ => panic!("the call needs a retry or an access check"),
@@ -91,7 +109,7 @@ impl Pending {
 
 impl From<ResultReceiver> for Pending {
     fn from(receiver: ResultReceiver) -> Self {
-        Self(PendingState::Submitted { receiver, retry: None })
+        Self::new(PendingState::Submitted { receiver, retry: None })
     }
 }
 
@@ -99,7 +117,7 @@ impl Future for Pending {
     type Output = Result<Result<Completion, Refusal>, RecvError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let (receiver, retry) = match &mut self.0 {
+        let (receiver, retry) = match &mut self.state {
             PendingState::Submitted { receiver, retry } => (receiver, retry),
             PendingState::Checked(result) => return result.get_mut().as_mut().poll(cx).map(Ok),
             PendingState::Joining(call) => return call.poll(cx),

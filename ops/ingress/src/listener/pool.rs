@@ -137,9 +137,12 @@ impl ConnectionPool {
         Some(())
     }
 
-    /// Waits up to `time` for all connections to end. Closes the rest and returns their number.
-    pub(super) async fn drain(mut self, time: Duration) -> usize {
-        let _ = timeout(time, async { while self.reap().await.is_some() {} }).await;
+    /// Waits until `expiry` for all connections to end. Closes the rest and returns their number.
+    pub(super) async fn drain(mut self, expiry: impl Future<Output = ()>) -> usize {
+        tokio::select! {
+            () = async { while self.reap().await.is_some() {} } => {}
+            () = expiry => {}
+        }
         let cut = self.tasks.len();
         self.tasks.shutdown().await;
         cut

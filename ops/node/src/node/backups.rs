@@ -107,6 +107,7 @@ pub(super) struct NodeBackups {
     duties: BackupDuties,
     stop: Stop,
     stop_timeout: Duration,
+    is_replaceable: bool,
     keeper: JoinHandle<()>,
     heartbeat: Option<JoinHandle<()>>,
     runtime: BackgroundRuntime,
@@ -144,11 +145,24 @@ impl NodeBackups {
         if origin.began_empty {
             runtime.handle().spawn(duties.clone().report_abandoned());
         }
-        Ok(Self { duties, stop, stop_timeout: config.snapshot.stop_timeout, keeper, heartbeat, runtime })
+        Ok(Self {
+            duties,
+            stop,
+            stop_timeout: config.snapshot.stop_timeout,
+            is_replaceable,
+            keeper,
+            heartbeat,
+            runtime,
+        })
     }
 
     pub(super) fn saves_last_cut(&self) -> bool {
         self.duties.is_only_member() && !self.stop_timeout.is_zero()
+    }
+
+    /// Returns whether a node with an empty disk may restore the last cut, and take over.
+    pub(super) fn is_replaceable(&self) -> bool {
+        self.is_replaceable
     }
 
     /// Stops the archive of a node that saves no last cut.

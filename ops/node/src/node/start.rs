@@ -32,6 +32,7 @@ use abide_engine::membership::fitness::{check_features, level_bound};
 use abide_engine::membership::join;
 use abide_engine::membership::join::{Callers, ClusterSearch, LISTEN_TIME, PartitionBuilds};
 use abide_engine::request::Retention;
+use abide_engine::shutdown::Stop;
 use abide_engine::transport::Transport;
 use abide_engine::transport::{delegation, transfer};
 use abide_engine::{clock, metrics, random};
@@ -59,6 +60,7 @@ use super::backups::{FolderOrigin, NodeBackups, restore_if_wanted};
 use super::disk::DataDisk;
 use super::drivers::{DriverThreads, exit_fatally};
 use super::last_words::{RunningNode, Witness};
+use super::leave::Leave;
 use super::memory::StorageMemory;
 use super::ports::{ListenAddresses, Ports, bind};
 use super::runtimes::Runtimes;
@@ -489,7 +491,7 @@ fn serve(
         .with_anonymous_rate(config.auth().anonymous_rate);
     let at_ingress = {
         let _entered = runtime.enter();
-        at_ingress.listen()?.with_tls(certificates.ingress.clone())
+        at_ingress.listen()?.with_tls(certificates.ingress.clone()).with_drain_start(stop.clone())
     };
     let ingress = Ingress::new(engine.clone(), access, &settings, health.clone());
     let router = router.map(|build| {
@@ -497,15 +499,29 @@ fn serve(
         let client = Client::new(Arc::new(LocalTransport::new(engine.clone())));
         build(&RouterContext::new(client, ingress.clone(), addresses.ingress))
     });
-    let serving = ingress.serve(at_ingress, settings.with_router(router), stop.clone(), DRAIN_TIME);
+    let (close, closed) = (Stop::default(), Stop::default());
+    let drain_time = config.handlers.stop_wait + DRAIN_TIME;
+    let serving = ingress.serve(at_ingress, settings.with_router(router), close.clone(), DRAIN_TIME);
+    let close_ingress = close.clone();
+    let leave = Leave {
+        health: health.clone(),
+        ingress: ingress.clone(),
+        close,
+        closed: closed.clone(),
+        shutdown_delay: config.ingress.shutdown_delay,
+        drain_time,
+    };
+    runtime.spawn(leave.run(stop.clone()));
     tasks.push(runtime.spawn(async move {
         let drained = serving.await;
         tracing::info!(cut = drained.cut, "ingress closed");
+        closed.request();
     }));
     health.enter(Phase::Ready);
     Ok(Node {
         engine,
         ingress,
+        close_ingress,
         stop,
         health,
         addresses,
@@ -620,6 +636,7 @@ fn host_settings(config: &Config, partitions: u32) -> HostSettings {
         locality: Locality::new(config.sized_drivers().count()),
         idle: config.handlers.idle,
         suspend_after: config.handlers.suspend_after,
+        stop_wait: config.handlers.stop_wait,
         stuck_after: config.handlers.stuck_after,
         // Threads share no objects, so the limits are divided among them.
         objects: (config.handlers.objects as usize).div_ceil(threads),

@@ -24,6 +24,7 @@ mod outgoing;
 mod permits;
 #[cfg(feature = "sqlx")]
 mod postgres;
+mod postponed;
 mod reads;
 mod refusals;
 mod removed;
@@ -46,7 +47,7 @@ use abide_model::erasure::Removal;
 use abide_model::id::{AwakeableToken, InvocationId, Millis};
 use abide_model::protocol::{
     Code, Failure, Header, Input, NotificationId, NotificationResult, Output, OutputResult, RawMessage, SIGNAL_CANCEL,
-    SendSignal, SignalId, SignalResult, Value, Void,
+    SendSignal, SignalId, SignalResult, Sleep, Value, Void,
 };
 use abide_model::table::JournalRow;
 use bytes::Bytes;
@@ -75,6 +76,8 @@ pub(crate) use operations::{OpId, OpResult};
 use operations::{OpKind, Operations};
 use outgoing::Outgoing;
 use permits::StepPermits;
+pub(crate) use postponed::Contest;
+use postponed::{Postponements, Timer};
 use restart::Repetition;
 use results::{PendingResults, ResultEvent};
 pub use retries::RetryReport;
@@ -132,6 +135,7 @@ pub(crate) struct Replay {
     object_borrow: Option<ObjectBorrow>,
     entries: FlowEntries,
     steps: StepStarts,
+    postponed: Postponements,
     /// The number of refused or changed values since [`Replay::allocate_completion`]. It tells them apart, because accepted
     /// entries and signals have no completion id.
     losses: u32,
@@ -195,6 +199,7 @@ impl Replay {
             object_borrow: None,
             entries: FlowEntries::default(),
             steps: StepStarts::default(),
+            postponed: Postponements::default(),
             losses: 0,
             service: None,
             occurrences: StepOccurrences::default(),
@@ -450,10 +455,30 @@ impl Replay {
         self.begin(NotificationId::Completion(completion), kind)
     }
 
-    /// Like [`Replay::begin_completion`], for the sleep of a timeout that expires at `time`.
+    /// Like [`Replay::begin_completion`], for a sleep that ends at `time`.
+    pub(crate) fn begin_sleep(&mut self, completion: u32, time: Millis) -> OpId {
+        let timer = self.timer(completion, time);
+        let op = self.begin_completion(completion);
+        self.ops.set_timer(op, timer);
+        op
+    }
+
+    /// Like [`Replay::begin_sleep`], for the sleep of a timeout.
     pub(crate) fn begin_timeout(&mut self, completion: u32, time: Millis) -> OpId {
-        self.record_timeout(completion, time);
-        self.begin(NotificationId::Completion(completion), OpKind::Timeout)
+        let timer = self.timer(completion, time);
+        self.record_timeout(completion, timer.due);
+        let op = self.begin(NotificationId::Completion(completion), OpKind::Timeout);
+        self.ops.set_timer(op, timer);
+        op
+    }
+
+    /// A replay computes a later `time` than the first attempt, so the journal's value wins.
+    fn timer(&self, completion: u32, time: Millis) -> Timer {
+        let place = self.journal.find_completion(completion);
+        let recorded = place.and_then(|place| self.journal.peek(place)?.ok());
+        let sleep = recorded.and_then(|command| command.message.decode::<Sleep>().ok());
+        let due = sleep.map_or(time, |sleep| Millis(sleep.wake_up_time));
+        Timer { due, is_replayed: place.is_some(), spare_until: None }
     }
 
     pub(crate) fn begin_signal(&mut self, signal: SignalId) -> OpId {

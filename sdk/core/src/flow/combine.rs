@@ -4,13 +4,16 @@
 //! per poll. Several can be ready if their results arrived during another `.await`; then the earliest result in the
 //! journal wins. Every poll visits all branches, so polling is deterministic too.
 
+use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use super::Slept;
 #[cfg(feature = "sqlx")]
 use super::transact::Enclosure;
+use crate::attempt::replay::{Contest, OpId, Replay};
 use crate::attempt::scope;
 use crate::error::{IntoTerminal, Terminal};
 
@@ -55,6 +58,27 @@ impl<F: Future> Branch<F> {
         match std::mem::replace(self, Self::Taken) {
             Self::Ready(_, output) => Some(output),
             Self::Pending(_) | Self::Taken => None,
+        }
+    }
+}
+
+/// Shows the steps inside a combinator that they have a rival, until it is dropped.
+struct ContestScope(Option<Rc<RefCell<Replay>>>);
+
+impl ContestScope {
+    fn enter(contest: Contest) -> Self {
+        let replay = scope::current();
+        if let Some(replay) = &replay {
+            replay.borrow_mut().enter_contest(contest);
+        }
+        Self(replay)
+    }
+}
+
+impl Drop for ContestScope {
+    fn drop(&mut self) {
+        if let Some(replay) = &self.0 {
+            replay.borrow_mut().leave_contest();
         }
     }
 }
@@ -136,6 +160,7 @@ impl<A: Future, B: Future> Future for Race<A, B> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         #[cfg(feature = "sqlx")]
         let _enclosure = Enclosure::Race.enter();
+        let _contest = ContestScope::enter(Contest::Race);
         let this = &mut *self;
         let a = this.a.advance(cx);
         let b = this.b.advance(cx);
@@ -170,6 +195,7 @@ impl<F: Future> Future for SelectAll<F> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         #[cfg(feature = "sqlx")]
         let _enclosure = Enclosure::Race.enter();
+        let _contest = ContestScope::enter(Contest::Race);
         let mut first: Option<(u64, usize)> = None;
         for (place, branch) in self.branches.iter_mut().enumerate() {
             let found = branch.advance(cx).map(|order| (order, place));
@@ -198,11 +224,12 @@ impl IntoTerminal for Elapsed {
 pub struct Timeout<F: Future> {
     future: Branch<F>,
     sleep: Branch<Slept>,
+    timer: Option<OpId>,
 }
 
 impl<F: Future> Timeout<F> {
     pub(super) fn new(future: F, sleep: Slept) -> Self {
-        Self { future: Branch::new(future), sleep: Branch::new(sleep) }
+        Self { future: Branch::new(future), timer: sleep.op(), sleep: Branch::new(sleep) }
     }
 }
 
@@ -212,6 +239,7 @@ impl<F: Future> Future for Timeout<F> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         #[cfg(feature = "sqlx")]
         let _enclosure = Enclosure::Race.enter();
+        let _contest = self.timer.map(|op| ContestScope::enter(Contest::Timeout(op)));
         let this = &mut *self;
         let future = this.future.advance(cx);
         let sleep = this.sleep.advance(cx);

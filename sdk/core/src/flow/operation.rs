@@ -44,6 +44,14 @@ impl<T> Operation<T> {
         Self { state: OperationState::Refused(Some(failure)), decode: |_| Err("nothing was begun".to_owned()) }
     }
 
+    /// Returns `None` if the operation never started.
+    pub(super) fn op(&self) -> Option<OpId> {
+        match &self.state {
+            OperationState::Begun(watch) => watch.op,
+            OperationState::Refused(_) => None,
+        }
+    }
+
     /// Maps a void result to `None`. A JSON `null` is still a value.
     pub(super) fn optional<V: DeserializeOwned + 'static>(self) -> Operation<Option<V>> {
         let decode = |result| match result {

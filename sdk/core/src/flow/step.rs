@@ -234,7 +234,9 @@ where
                     if let Poll::Ready(result) = begun.watch.poll(cx) {
                         return self.finish_recorded(begun.completion, result);
                     }
+                    let is_postponed = self.replay.borrow_mut().is_postponed(begun.op, begun.completion, &self.name);
                     let may_run = match &mut self.limits {
+                        _ if is_postponed => false,
                         None => self.replay.borrow_mut().may_run(begun.op, self.start),
                         Some(limits) => limits.may_run(begun.op, begun.completion),
                     };

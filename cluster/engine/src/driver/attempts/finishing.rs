@@ -177,7 +177,8 @@ impl Attempts {
     /// Drains the listed attempts. If the node stops, that includes the accepted ones.
     pub(crate) fn drain(&mut self, drain_mode: DrainMode, host: &mut HostQueue) {
         let listed = self.finishing.attempts.iter_mut().map(|(id, attempt)| (*id, &mut attempt.flow));
-        let accepted = self.delegations.accepted_flows().filter(|_| drain_mode > DrainMode::AtRest);
+        let is_stopping = host.handle().containment().step_times().is_stopping();
+        let accepted = self.delegations.accepted_flows().filter(|_| is_stopping);
         let events: Vec<_> =
             listed.chain(accepted).filter_map(|(id, flow)| Some((id, flow.drain(drain_mode)?))).collect();
         for (id, event) in events {
@@ -251,6 +252,21 @@ impl Attempts {
         let of_partition = self.finishing.attempts.values_mut().filter(|attempt| attempt.partition == partition);
         for attempt in of_partition.filter(|attempt| attempt.is_draining()) {
             attempt.path = CommandPath::Broken;
+        }
+    }
+
+    /// Cuts off the steps of all draining attempts, because the local replicas deliver no events while the disk hangs.
+    pub(crate) fn interrupt_draining(&mut self, host: &mut HostQueue) {
+        let mut events = Vec::new();
+        for (id, attempt) in &mut self.finishing.attempts {
+            if attempt.is_draining()
+                && let Some(event) = attempt.flow.drain(DrainMode::Now)
+            {
+                events.push((*id, event));
+            }
+        }
+        for (id, event) in events {
+            self.notify(id, event, host);
         }
     }
 

@@ -75,12 +75,6 @@ impl Waiters {
         self.completions.len() + self.sends.len()
     }
 
-    /// Returns the invocations for which a caller still waits.
-    pub(super) fn awaited(&self) -> impl Iterator<Item = InvocationId> {
-        let has_caller = |waiting: &[ResultWaiter]| waiting.iter().any(|waiter| !waiter.responder.is_closed());
-        self.completions.iter().filter(move |(_, waiting)| has_caller(waiting)).map(|(id, _)| *id)
-    }
-
     /// Registers a call, which is answered on completion or refusal. Returns its request number.
     pub(super) fn call(
         &mut self,

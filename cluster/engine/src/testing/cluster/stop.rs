@@ -5,12 +5,10 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::SimulatedCluster;
-use crate::engine::Engine;
+use crate::engine::{Engine, StopRole};
 
 /// Time for the transfer of the leaderships, as on a real node.
 const RETIRE_TIME: Duration = Duration::from_secs(3);
-/// Time for the flows with waiting callers, as on a real node.
-const DRAIN_TIME: Duration = Duration::from_secs(5);
 
 impl SimulatedCluster {
     /// Hands over the leaderships at `place`, gives the running steps up to `wait`, and then cuts the power.
@@ -27,8 +25,10 @@ async fn wind_down(engine: Engine, wait: Duration) {
     let steps = engine.step_wait();
     let retired = engine.driver().retire();
     let _ = timeout(RETIRE_TIME, retired).await;
-    let _ = timeout(DRAIN_TIME, steps.serve_callers()).await;
     let deadline = Instant::now() + wait;
+    let role = if steps.leads_any() { StopRole::Serving } else { StopRole::Closed };
+    let _ = timeout_at(deadline, steps.finish_work(role, deadline)).await;
+    steps.allow_only_short_steps();
     let _ = timeout_at(deadline, steps.finish_steps(deadline)).await;
     let _ = timeout_at(deadline, steps.stay_for_peers()).await;
     steps.end().await;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use abide_model::command::Next;
 use abide_model::id::Millis;
-use abide_model::protocol::{Failure, Metadata, NotificationId, Sleep};
+use abide_model::protocol::{Failure, Metadata, NotificationId};
 use abide_model::retries::COUNTED_STEPS_MAX;
 
 use super::{AttemptFailure, Replay};
@@ -92,14 +92,10 @@ impl Replay {
         }
     }
 
-    /// Records when a timeout expires. A replay computes a later `time`, so the journal's value wins.
-    pub(super) fn record_timeout(&mut self, completion: u32, time: Millis) {
-        if self.retry_policy.is_some() {
-            return;
+    pub(super) fn record_timeout(&mut self, completion: u32, due: Millis) {
+        if self.retry_policy.is_none() {
+            self.failures.timeouts.insert(completion, due);
         }
-        let recorded = self.journal.find_completion(completion).and_then(|place| self.journal.peek(place)?.ok());
-        let sleep = recorded.and_then(|command| command.message.decode::<Sleep>().ok());
-        self.failures.timeouts.insert(completion, sleep.map_or(time, |sleep| Millis(sleep.wake_up_time)));
     }
 
     /// Returns the milliseconds until every failed step may run again. Before level 14, a timer does not wake a flow
@@ -125,7 +121,7 @@ impl Replay {
         let now = Some(self.steps.running());
         if self.steps.running() == 0
             || self.failures.probed_at == now
-            || !(self.has_failed_step() || self.has_waiting_retry() || self.steps.is_held_back())
+            || !(self.has_failed_step() || self.has_waiting_retry() || self.postponed.has_any)
         {
             return false;
         }

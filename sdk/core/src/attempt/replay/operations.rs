@@ -7,6 +7,8 @@ use abide_model::id::AwakeableId;
 use abide_model::protocol::{Failure, NotificationId, NotificationResult, SIGNAL_CANCEL};
 use abide_model::table::Awaiting;
 
+use super::postponed::Timer;
+
 /// Number of an operation, in the order in which the code began them.
 pub(crate) type OpId = u64;
 
@@ -23,6 +25,8 @@ struct Op {
     /// Whether the code polled it while it was pending. Cancellation interrupts only such operations.
     awaited: bool,
     waker: Option<Waker>,
+    /// Present for sleeps and timeouts.
+    timer: Option<Timer>,
 }
 
 impl Op {
@@ -107,8 +111,25 @@ impl Operations {
         self.outstanding += usize::from(kind != OpKind::Step);
         self.waiting_for.entry(on.clone()).or_default().push_back(op);
         let staged_at = if matches!(on, NotificationId::Completion(_)) { staged_count } else { 0 };
-        self.ops.insert(op, Op { on, kind, staged_at, result: None, awaited: false, waker: None });
+        self.ops.insert(op, Op { on, kind, staged_at, result: None, awaited: false, waker: None, timer: None });
         op
+    }
+
+    pub(super) fn set_timer(&mut self, id: OpId, timer: Timer) {
+        if let Some(op) = self.ops.get_mut(&id) {
+            op.timer = Some(timer);
+        }
+    }
+
+    /// Returns the timer of `id`, unless it has fired.
+    pub(super) fn pending_timer(&mut self, id: OpId) -> Option<&mut Timer> {
+        self.ops.get_mut(&id).filter(|op| op.result.is_none())?.timer.as_mut()
+    }
+
+    /// Iterates over the sleeps without a result, apart from those of timeouts.
+    pub(super) fn pending_sleeps(&self) -> impl Iterator<Item = OpId> {
+        let is_pending_sleep = |op: &Op| op.kind != OpKind::Timeout && op.timer.is_some() && op.result.is_none();
+        self.ops.iter().filter(move |(_, op)| is_pending_sleep(op)).map(|(id, _)| *id)
     }
 
     pub(super) fn add_child(&mut self, id_op: OpId, result: u32) {

@@ -1,7 +1,8 @@
 //! The messages of an attempt on their way to the journal: staged, emitted, flushed and committed.
 
 use abide_model::erasure::Removal;
-use abide_model::protocol::{Code, Failure, RawMessage};
+use abide_model::id::Millis;
+use abide_model::protocol::{Code, Failure, RawMessage, Sleep};
 
 use super::causes::FailureCauses;
 use super::eager::EagerWindow;
@@ -52,6 +53,20 @@ impl Outgoing {
 
     pub(super) fn take_staged(&mut self) -> Vec<RawMessage> {
         std::mem::take(&mut self.staged)
+    }
+
+    /// Makes the sleep with this completion id end at `time`. Returns `false` if it has been flushed.
+    pub(super) fn move_sleep(&mut self, completion: u32, time: Millis) -> bool {
+        for message in self.emitted.iter_mut().chain(&mut self.staged).rev() {
+            if message.code == Code::SLEEP
+                && let Ok(sleep) = message.decode::<Sleep>()
+                && sleep.result_completion_id == completion
+            {
+                *message = RawMessage::new(Code::SLEEP, &Sleep { wake_up_time: time.0, ..sleep });
+                return true;
+            }
+        }
+        false
     }
 
     /// Holds `message` back until another message is emitted.

@@ -158,7 +158,7 @@ impl Replay {
             let has_retry = steps.iter().any(|step| step.due != StepRetry::NEVER);
             let due_times = schedule.failed.union(&schedule.deferred).filter_map(open).map(|step| step.due);
             due_times.filter(|due| has_retry && *due != StepRetry::NEVER).max().unwrap_or(StepRetry::NEVER)
-        } else if self.steps.is_start_requested() && self.needs_next_attempt() {
+        } else if (self.steps.is_start_requested() || self.postponed.has_any) && self.needs_next_attempt() {
             earliest.due.min(self.now().0)
         } else {
             earliest.due

@@ -146,7 +146,8 @@ impl Replay {
         let polls = &self.permits.polls;
         // A suspension drops the running steps, and they would run again.
         let has_active_step = self.runs_step() && !polls.is_stalled_with_permit();
-        if self.outgoing.has_flush_in_flight() || has_active_step {
+        // No result would wake a suspended flow for its postponed step.
+        if self.outgoing.has_flush_in_flight() || has_active_step || self.postponed.has_any {
             return None;
         }
         polls.without_unpolled(self.ops.awaiting()?)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use abide_model::handover::{DrainMode, OpenSteps};
+use abide_model::handover::OpenSteps;
 use abide_model::id::Millis;
 use abide_model::protocol::{
     Code, Failure, NotificationId, NotificationResult, PlainCommand, ProposeRunCompletion, RawMessage, RunResult, Value,
@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::results::LocalStep;
 use super::{OpId, OpKind, Replay, ResultEvent, StartCondition};
+use crate::attempt::monitor::MonitoredStep;
 use crate::service::ServiceDescriptor;
 
 /// Decides in which poll steps start, and counts the running ones.
@@ -23,10 +24,13 @@ pub(super) struct StepStarts {
     has_eager: bool,
     /// Whether steps may start in this poll.
     starting: bool,
-    /// The names of the running steps, by completion id.
-    running: BTreeMap<u32, Rc<str>>,
-    /// Set once the attempt must end.
-    drain_mode: Option<DrainMode>,
+    /// By completion id.
+    running: BTreeMap<u32, RunningStep>,
+}
+
+struct RunningStep {
+    name: Rc<str>,
+    _monitored: Option<MonitoredStep>,
 }
 
 impl StepStarts {
@@ -51,9 +55,12 @@ impl StepStarts {
         self.running.len()
     }
 
-    /// Returns whether a step waits, and may start only if the code has left the running ones.
-    pub(super) fn is_held_back(&self) -> bool {
-        self.blocked && self.drain_mode == Some(DrainMode::NoNewSteps)
+    pub(super) fn running_ids(&self) -> impl Iterator<Item = u32> {
+        self.running.keys().copied()
+    }
+
+    pub(super) fn remove_running(&mut self, completion: u32) {
+        self.running.remove(&completion);
     }
 }
 
@@ -83,6 +90,15 @@ impl Replay {
         }
     }
 
+    /// Returns whether step `op` would run, but has to wait because the attempt drains or the node stops.
+    pub(crate) fn is_postponed(&mut self, op: OpId, completion: u32, name: &str) -> bool {
+        self.postponed.is_possible()
+            && self.failure.is_none()
+            && !self.has_known_result(op)
+            && !self.defer_step(op)
+            && self.postpone_step(completion, name)
+    }
+
     /// Returns whether step `op` may start: earlier commands meet `condition`, its result is not
     /// journaled, and the code is otherwise blocked. The last condition stops a step that is about
     /// to lose a race.
@@ -107,11 +123,13 @@ impl Replay {
     }
 
     pub(crate) fn step_started(&mut self, completion: u32, name: Rc<str>) {
-        self.steps.running.insert(completion, name);
+        let _monitored = self.postponed.monitor.as_ref().map(|monitor| MonitoredStep::start(monitor, &name));
+        self.steps.running.insert(completion, RunningStep { name, _monitored });
     }
 
     pub(crate) fn step_stopped(&mut self, completion: u32) {
-        self.steps.running.remove(&completion);
+        self.steps.remove_running(completion);
+        self.forget_postponement(completion);
     }
 
     pub(in crate::attempt) fn runs_step(&self) -> bool {
@@ -119,26 +137,11 @@ impl Replay {
     }
 
     pub(in crate::attempt) fn open_steps(&self) -> Option<OpenSteps> {
-        OpenSteps::of(self.steps.running.values().map(|name| &**name))
+        OpenSteps::of(self.steps.running.values().map(|step| &*step.name))
     }
 
     pub(in crate::attempt) fn steps_without_timeout(&self) -> Option<OpenSteps> {
         self.open_steps().filter(|_| !self.ops.has_pending_timeout())
-    }
-
-    pub(in crate::attempt) fn wind_down(&mut self, drain_mode: DrainMode) {
-        self.steps.drain_mode = Some(drain_mode);
-    }
-
-    /// Returns whether further steps must wait for the next attempt.
-    fn leaves_steps_to_next_attempt(&self) -> bool {
-        match self.steps.drain_mode {
-            None => false,
-            Some(DrainMode::AtRest) => !self.runs_step(),
-            // A loop over a `buffered` stream returns to its running steps only after the step in its body.
-            Some(DrainMode::NoNewSteps) => !self.has_left_running_steps(),
-            Some(DrainMode::Now) => true,
-        }
     }
 
     /// Returns whether nothing can still change the path that leads to a step. Its side effects cannot be undone, so it
@@ -167,11 +170,14 @@ impl Replay {
             self.outgoing.reopen_window();
         }
         self.release_due_steps();
+        self.postponed.has_left_running_steps = self.has_left_running_steps();
+        self.steps.blocked |= self.postponed.has_any && self.postponed.has_left_running_steps && !self.must_end_now();
         let can_start = self.steps.blocked && (self.is_quiet() || self.steps.has_eager && self.may_start_early());
-        self.steps.starting = can_start && !self.observation.is_rehearsal() && !self.leaves_steps_to_next_attempt();
+        self.steps.starting = can_start && !self.observation.is_rehearsal();
         if self.steps.starting {
             self.steps.blocked = false;
             self.steps.has_eager = false;
+            self.postponed.has_any = false;
             self.ops.wake_steps();
         }
         self.steps.starting
