@@ -52,6 +52,78 @@ async fn single_node_stopped_during_steps_repeats_none() {
 }
 
 #[tokio::test]
+async fn single_node_that_waits_for_a_step_keeps_serving() {
+    let store = tempfile::tempdir().unwrap();
+    let with_backups = single_node().env("ABIDE_SNAPSHOT__TO", store.path().display().to_string());
+    for program in [single_node(), with_backups] {
+        let process = program.start();
+        let gate = LedgerGate::close(&program.ledger());
+        send(&process.ingress, KEY, "charge", 0).await;
+        until_begun(&program.ledger(), KEY, 1).await;
+        process.terminate();
+        until_logged(&process, WAITING).await;
+
+        assert_eq!(process.ingress.json("/Account/ada/deposit", 100).ok::<i64>().await, 100);
+        process.ingress.json("/Order/short/narrate", 0).ok::<()>().await;
+        let sent = send(&process.ingress, "sent", "narrate", 0).await;
+        assert_eq!(attach(&process.ingress, &sent).await.status, 200);
+        drop(gate);
+        assert_eq!(process.ended().code, Some(0));
+    }
+}
+
+#[tokio::test]
+async fn single_node_that_restores_itself_acknowledges_nothing_after_its_early_cut() {
+    let store = tempfile::tempdir().unwrap();
+    let program = single_node()
+        .env("RUST_LOG", "info")
+        .env("ABIDE_SNAPSHOT__TO", store.path().display().to_string())
+        .env("ABIDE_SNAPSHOT__RESTORE", "if-empty");
+    let process = program.start();
+    let _gate = LedgerGate::close(&program.ledger());
+    send(&process.ingress, KEY, "charge", 0).await;
+    until_begun(&program.ledger(), KEY, 1).await;
+    process.terminate();
+    until_logged(&process, "saved a backup before the wait").await;
+    Http::new(process.ingress.base().to_owned()).json("/Account/ada/deposit", 1).answer().await.unwrap_err();
+    process.kill();
+}
+
+#[tokio::test]
+async fn blocking_steps_that_wait_for_a_thread_at_the_stop_run_once() {
+    // The steps need five rounds of threads, and the node waits for only two.
+    const STEPS: usize = 300;
+    let program = single_node().env(STOP_WAIT, "5s");
+    let process = program.start();
+    let job = serde_json::json!({ "key": "labels", "steps": STEPS, "ms": 6_000 });
+    let id = process.ingress.json("/Depot/print_labels/send", job).expect().await.invocation();
+    wait::until("a step has begun", || async { ledger::read(&program.ledger(), "begun").pop().ok_or(()) }).await;
+    process.stop();
+
+    let process = program.start();
+    let result = process.ingress.get(&format!("/restate/invocation/{id}/attach")).within(wait::PATIENCE);
+    assert_eq!(result.expect().await.status, 200);
+    assert_eq!(ledger::read(&program.ledger(), "begun").len(), STEPS);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn caller_of_a_stopping_member_waits_longer_than_the_drain() {
+    let cluster = three_nodes(shop().env(STOP_WAIT, ENDLESS_WAIT)).await;
+    move_leader(&cluster, 1).await;
+    let gate = LedgerGate::close(&cluster.ledger());
+    let stopping = cluster.node(0);
+    let call = stopping.ingress.json(&format!("/Order/{KEY}/charge"), 0).within(wait::PATIENCE).expect();
+    let stop = async {
+        until_begun(&cluster.ledger(), KEY, 1).await;
+        stopping.terminate();
+        // Other requests get 5 s.
+        tokio::time::sleep(Duration::from_secs(7)).await;
+        drop(gate);
+    };
+    assert_eq!(tokio::join!(call, stop).0.status, 200);
+}
+
+#[tokio::test]
 async fn turn_queued_behind_a_flow_at_the_stop_is_answered() {
     let program = single_node();
     let process = program.start();
