@@ -62,6 +62,8 @@ pub enum Input {
     /// Transfers leadership, or aborts after an election timeout. During a write the target campaigns immediately, even
     /// if it lags, because the disk may be stalled.
     Transfer { replica: u64 },
+    /// Makes a leader send heartbeats at once, even during a write. This postpones elections while its disk stalls.
+    Heartbeat,
     /// Makes a leader begin this cut. Repeat after a leadership change.
     Cut {
         /// Its number, above 0.

@@ -163,6 +163,7 @@ impl Partition {
             Input::Withdraw => self.raft.mut_store().offer(None),
             Input::Cut { number } => self.cuts.observe(number),
             Input::Yield(yields) => self.election.set_yields(yields),
+            Input::Heartbeat => self.send_heartbeats(),
             Input::Probe => self.log.request_probe(),
             Input::Activate(row) => self.activate(row),
             Input::Observe(observes) => self.observes = observes,
@@ -370,6 +371,7 @@ impl Partition {
                 | Input::Features(_)
                 | Input::Cut { .. }
                 | Input::Yield(_)
+                | Input::Heartbeat
                 | Input::Probe
                 | Input::Activate(_)
                 | Input::Observe(_)

@@ -177,6 +177,11 @@ impl Disk {
         self.log.monitor().health().is_slow()
     }
 
+    /// Returns whether the sync in flight has lasted so long that the replicas cannot be relied on for events.
+    pub(super) fn hangs(&self) -> bool {
+        self.log.monitor().health().hangs()
+    }
+
     pub(super) fn delay(&self) -> Duration {
         self.log.monitor().health().delay()
     }

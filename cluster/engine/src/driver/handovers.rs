@@ -1,8 +1,8 @@
 //! Moves leaders in a planned way: for the placement, for the active build, after a link has broken, and before a stop.
 //!
 //! A handover closes the partition, records its running attempts in the log, and then transfers the leadership. The
-//! attempts finish their steps on this node (decision 0043). A leader with a slow disk skips all this, because the
-//! record would wait for that disk.
+//! attempts finish their steps on this node (decision 0043). A leader with a slow or full disk waits only briefly
+//! for the record, because that disk may hang.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -28,6 +28,8 @@ use crate::cluster::{Cluster, LastStatus, node_of};
 
 /// Time after which a leader whose successor has not taken over starts attempts again. It exceeds an election timeout.
 const TRANSFER_TIME: Duration = Duration::from_secs(1);
+/// Time for which a leader with a slow or full disk waits for its record. It delays the escape from a disk that hangs.
+const URGENT_RECORD_TIME: Duration = Duration::from_millis(300);
 /// Time after which a fenced leader activates its own build, because the partition would otherwise stay unavailable.
 const FENCED_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -37,6 +39,8 @@ struct Departure {
     term: u64,
     to: u64,
     phase: DeparturePhase,
+    /// The time at which the leadership moves even if the record has not committed.
+    deadline: Option<Instant>,
 }
 
 /// A ticket is the [`Partition::ticket`] of the record that must commit first.
@@ -98,19 +102,45 @@ impl Handovers {
         }
         attempts.close(partition, replicas)?;
         let ticket = announce(partition, replicas, attempts)?;
-        attempts.drain(if self.is_retiring() { DrainMode::NoNewSteps } else { DrainMode::AtRest }, host);
-        self.departures.insert(partition, Departure { term, to, phase: DeparturePhase::Announcing { ticket } });
+        attempts.drain(DrainMode::NoNewSteps, host);
+        let phase = DeparturePhase::Announcing { ticket };
+        self.departures.insert(partition, Departure { term, to, phase, deadline: None });
         Ok(())
     }
 
-    /// Transfers the leaderships whose record has committed, and withdraws the handovers that have failed.
+    /// Like [`Handovers::begin`], but gives the record only [`URGENT_RECORD_TIME`]. If the next leader lacks the record, it
+    /// starts the running attempts again.
+    pub(super) fn begin_urgently(
+        &mut self,
+        partition: PartitionId,
+        to: u64,
+        replicas: &mut Replicas,
+        attempts: &mut Attempts,
+        host: &mut HostQueue,
+    ) -> Result<(), Fatal> {
+        self.begin(partition, to, replicas, attempts, host)?;
+        let Some(departure) = self.departures.get_mut(&partition) else { return Ok(()) };
+        departure.to = to;
+        if !matches!(departure.phase, DeparturePhase::Announcing { .. }) {
+            // An earlier transfer has failed, and its withdrawal would wait for the disk too.
+            return replicas.handle(partition, Input::Transfer { replica: to });
+        }
+
+        let has_attempts = attempts.draining_partitions().contains(&partition);
+        let wait = if has_attempts { URGENT_RECORD_TIME } else { Duration::ZERO };
+        departure.deadline.get_or_insert_with(|| Instant::now() + wait);
+        Ok(())
+    }
+
+    /// Transfers the leaderships whose record has committed or is overdue, and withdraws the handovers that have failed.
     pub(super) fn advance(&mut self, replicas: &mut Replicas, attempts: &mut Attempts) -> Result<(), Fatal> {
         self.departures.retain(|id, departure| replicas.leadership(*id) == Some(departure.term));
         let mut ended = Vec::new();
         for (&id, departure) in &mut self.departures {
             let applied = replicas.partition(id).applied_ticket();
+            let is_overdue = departure.deadline.is_some_and(|deadline| Instant::now() >= deadline);
             match departure.phase {
-                DeparturePhase::Announcing { ticket } if applied >= ticket => {
+                DeparturePhase::Announcing { ticket } if applied >= ticket || is_overdue => {
                     departure.phase = DeparturePhase::Transferring { since: Instant::now() };
                     replicas.handle(id, Input::Transfer { replica: departure.to })?;
                 }

@@ -115,6 +115,8 @@ struct LocalReplica {
     deposed: Option<u64>,
     /// The start of the last leadership transfer that the disk caused.
     handover_at: Option<Instant>,
+    /// The ticks that the write in flight has lasted.
+    stalled_ticks: u32,
 }
 
 impl LocalReplica {
@@ -271,7 +273,9 @@ impl Replicas {
         }
         for local in self.open.values_mut() {
             // A replica with a write in flight skips ticks, because it would otherwise process them all at once.
-            if !local.partition.is_writing() {
+            if local.partition.is_writing() {
+                local.postpone_election()?;
+            } else {
                 local.handle(Input::Tick)?;
             }
             // Other nodes forward requests even before they have replicas.
@@ -310,12 +314,9 @@ impl Replicas {
                 let log_start = local.partition.log_start();
                 self.metrics.trimmed(log_start.saturating_sub(local.stored_log_start));
                 local.stored_log_start = log_start;
+                local.stalled_ticks = 0;
             }
             self.handle(*id, Input::Persisted)?;
-        }
-        if written.was_long {
-            // Hand over before further proposals wait for this disk.
-            self.check_disk(disk)?;
         }
         Ok(())
     }

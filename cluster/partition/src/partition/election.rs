@@ -104,6 +104,18 @@ impl Partition {
         }
     }
 
+    /// Sends heartbeats without raft-rs, which takes no ticks during a write. They have no commit index and confirm no
+    /// read, so they reveal only the term. That is durable, because the leader has applied an entry of it.
+    pub(super) fn send_heartbeats(&mut self) {
+        let Some(leadership) = self.leadership.as_ref().filter(|leadership| leadership.is_started()) else { return };
+        let own = self.settings.replica;
+        for &to in self.applied.voters.iter().filter(|voter| **voter != own) {
+            let kind = Kind::Heartbeat as i32;
+            let message = Message { kind, to, from: own, term: leadership.term, ..Message::default() };
+            self.outputs.push_back(Output::Send(Box::new(message)));
+        }
+    }
+
     /// Forgets a disconnected leader, so that this replica can vote immediately. Followers campaign in id order to
     /// avoid split votes.
     pub(super) fn leader_gone(&mut self, replica: u64) -> Result<(), PartitionError> {

@@ -14,9 +14,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Sync duration at which the disk counts as slow, even before the sync ends. Healthy disks need less than a tenth of
-/// it under any load. Followers start an election after about this much silence. A leader that transfers first picks
-/// its successor and avoids that election.
+/// it under any load.
 pub(super) const STUCK: Duration = Duration::from_millis(500);
+/// Age from which the sync in flight counts as hung. Draining attempts miss their timeouts and cancellations for at most
+/// this long.
+const HUNG: Duration = Duration::from_secs(2);
 /// Duration from which a sync counts as long. A request needs several syncs in sequence.
 pub(super) const LONG: Duration = Duration::from_millis(200);
 /// Consecutive long syncs that make the disk slow. A single stall can affect two.
@@ -90,6 +92,10 @@ impl DiskHealth {
 
     pub(super) fn is_slow(&self) -> bool {
         matches!(self.state, DiskState::Slow { .. })
+    }
+
+    pub(super) fn hangs(&self) -> bool {
+        self.waiting >= HUNG
     }
 
     /// Returns the delay to report to peers: the longest recent sync, or zero if the disk is healthy.

@@ -2,7 +2,8 @@
 //!
 //! A slow disk has these effects:
 //!
-//! * The node transfers its leaderships to voters with better disks, even while a sync hangs.
+//! * The node hands its leaderships to voters with better disks, even while a sync hangs. Until then, its heartbeats
+//!   postpone elections, which would cut off the running steps.
 //! * It notices a new leader immediately and redirects waiting requests, although a replica with a write in flight
 //!   cannot act yet.
 //! * It lets other nodes campaign first and reports that it should not receive leaderships.
@@ -15,8 +16,8 @@ use abide_model::id::PartitionId;
 use abide_partition::{Input, Kind, Message};
 use tokio::time::Instant;
 
-use super::Replicas;
 use super::successor::{self, Successor};
+use super::{LocalReplica, Replicas};
 use crate::clock;
 use crate::cluster::wire::GroupChange;
 use crate::cluster::{LastStatus, node_of};
@@ -28,6 +29,20 @@ use crate::driver::host::HostQueue;
 pub(crate) const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
 /// Time for a successor to win its election before the transfer is repeated.
 const ELECTION_TIME: Duration = Duration::from_secs(1);
+/// Ticks between two heartbeats, as in raft-rs.
+const HEARTBEAT_TICKS: u32 = 2;
+/// Ticks of one write in which a leader still sends heartbeats. With the election timeout, they outlast a handover. The
+/// followers then replace a leader that has found no successor.
+const STALLED_TICKS_MAX: u32 = 12;
+
+impl LocalReplica {
+    /// Counts a tick of the write in flight, and sends a leader's heartbeats if they are due.
+    pub(super) fn postpone_election(&mut self) -> Result<(), Fatal> {
+        self.stalled_ticks = self.stalled_ticks.saturating_add(1);
+        let is_due = self.stalled_ticks <= STALLED_TICKS_MAX && self.stalled_ticks.is_multiple_of(HEARTBEAT_TICKS);
+        if is_due && self.leadership().is_some() { self.handle(Input::Heartbeat) } else { Ok(()) }
+    }
+}
 
 impl Replicas {
     pub(crate) fn campaign_where_alone(&mut self) -> Result<(), Fatal> {
@@ -100,21 +115,22 @@ impl Replicas {
         self.handle(partition, Input::ChangeMembers { voters, learners, planned_at })
     }
 
-    /// Hands leaderships over while the disk is slow or almost full. Runs on every tick and after every long sync.
-    pub(crate) fn check_disk(&mut self, disk: &mut Disk) -> Result<(), Fatal> {
+    /// Returns the partitions whose leaders must leave a slow or almost full disk, each with its successor.
+    pub(crate) fn check_disk(&mut self, disk: &mut Disk) -> Result<Vec<(PartitionId, u64)>, Fatal> {
         disk.record_wait();
+        let mut moves = Vec::new();
         if self.cluster.space().is_low() {
             // A slow disk is better than a full one.
-            self.hand_over(Duration::MAX, "almost full")?;
+            moves.extend(self.choose_successors(Duration::MAX, "almost full"));
         }
         if let Some(healthy) = disk.take_health_change() {
             self.broadcast(|| Input::Yield(!healthy))?;
         }
         if disk.is_healthy() {
-            return Ok(());
+            return Ok(moves);
         }
         if disk.is_slow() {
-            self.hand_over(disk.delay(), "slow")?;
+            moves.extend(self.choose_successors(disk.delay(), "slow"));
         }
         // A voter has written before, so it has a hard state to write again.
         let idle = self.open.values_mut().find(|local| local.partition.is_voter() && !local.partition.is_writing());
@@ -123,12 +139,13 @@ impl Replicas {
         {
             local.handle(Input::Probe)?;
         }
-        Ok(())
+        Ok(moves)
     }
 
-    /// Transfers each leadership for which a voter with the active build has a better disk.
-    fn hand_over(&mut self, own_delay: Duration, fault: &str) -> Result<(), Fatal> {
+    /// Chooses a successor for each leadership in which a voter with the active build has a better disk.
+    fn choose_successors(&mut self, own_delay: Duration, fault: &str) -> Vec<(PartitionId, u64)> {
         let reports = self.cluster.statuses();
+        let mut moves = Vec::new();
         for (id, local) in &mut self.open {
             if local.leadership().is_none() || local.partition.is_alone() {
                 continue;
@@ -157,9 +174,9 @@ impl Replicas {
             if local.handover_at.replace(Instant::now()).is_none() {
                 tracing::info!(partition = %id, to = %node_of(candidate), "transferring leadership: the disk is {fault}");
             }
-            local.handle(Input::Transfer { replica: candidate })?;
+            moves.push((*id, candidate));
         }
-        Ok(())
+        moves
     }
 }
 

@@ -118,6 +118,7 @@ impl Replicas {
             condemned: false,
             deposed: None,
             handover_at: None,
+            stalled_ticks: 0,
         };
         let replaced = self.open.insert(id, local);
         // Only `remove` records that an id is used up, so it must have ended the previous replica.
