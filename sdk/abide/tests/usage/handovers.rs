@@ -1,11 +1,14 @@
 //! Planned moves of leaders beside flows.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use abide::prelude::*;
 use abide::testing::cluster::{ClusterPlan, PartitionBuilds};
 use abide::{Map, Registry};
 use abide_model::id::{PartitionId, PartitionKey};
+use futures_util::future::join_all;
+use tokio::time::timeout;
 
 use crate::SECOND;
 use crate::rolling::{NODES, Trio};
@@ -91,6 +94,109 @@ fn step_after_its_leader_has_moved_keeps_its_slot() {
         assert_eq!(RUNNING.load(Ordering::Relaxed), 1);
         trio.advance(20 * SECOND).await;
         assert_eq!(RUNNING.load(Ordering::Relaxed), 2);
+    });
+}
+
+/// The keys whose step has begun, once for each start.
+static BAKED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+const BAKING_TIME: Duration = Duration::from_secs(60);
+
+#[object]
+struct Oven {
+    touches: u32,
+}
+
+#[handlers]
+impl Oven {
+    async fn bake(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        let key = cx.key();
+        cx.run("bake", || async {
+            BAKED.lock().unwrap().push(key.clone());
+            tokio::time::sleep(6 * SECOND).await;
+            Ok(())
+        })
+        .await
+    }
+
+    /// Returns whether the step has ended before the timeout.
+    async fn bake_within(&mut self, cx: &mut Flow, seconds: u32) -> Result<bool, Terminal> {
+        let bake = cx.run("bake", || async {
+            tokio::time::sleep(BAKING_TIME).await;
+            Ok(())
+        });
+        Ok(cx.timeout(seconds * SECOND, bake).await.is_ok())
+    }
+
+    fn touch(&mut self, _cx: &mut Turn) {
+        self.touches += 1;
+    }
+}
+
+/// Returns a key that starts with `name` for each partition of the plan.
+fn key_per_partition(name: &str, partitions: u32) -> Vec<String> {
+    let key_in = |partition| {
+        let mut keys = (0..).map(|number: u32| format!("{name}-{number}"));
+        keys.find(|key| PartitionId::of(PartitionKey::of(key), partitions) == PartitionId(partition)).unwrap()
+    };
+    (0..partitions).map(key_in).collect()
+}
+
+fn ovens(seed: u64) -> ClusterPlan {
+    let mut plan = ClusterPlan::new(Registry::builder().bind::<Oven>().build(), seed);
+    plan.partitions = 4;
+    plan
+}
+
+#[test]
+fn one_slow_sync_repeats_no_step() {
+    for seed in 1..=3 {
+        let plan = ovens(seed);
+        let keys = key_per_partition(&format!("slow-{seed}"), plan.partitions);
+        let others = key_per_partition("other", plan.partitions);
+        Trio::run_planned(plan, async |trio| {
+            trio.lead(0).await;
+            let client = trio.client(1).await;
+            let calls = join_all(keys.iter().map(|key| client.object::<Oven>(key).bake().into_future()));
+            let stall = async {
+                trio.advance(SECOND).await;
+                trio.cluster().slow_disk(0, Duration::from_secs(3_600));
+                // Two partitions write during the sync, and the others are idle.
+                let writes = join_all(others[..2].iter().map(|key| client.object::<Oven>(key).touch().into_future()));
+                let recover = async {
+                    trio.advance(Duration::from_millis(650)).await;
+                    trio.cluster().slow_disk(0, Duration::ZERO);
+                };
+                tokio::join!(writes, recover).0
+            };
+            let (calls, writes) = tokio::join!(calls, stall);
+            assert!(calls.iter().all(Result::is_ok) && writes.iter().all(Result::is_ok), "{calls:?} {writes:?}");
+        });
+        for key in &keys {
+            assert_eq!(BAKED.lock().unwrap().iter().filter(|baked| *baked == key).count(), 1, "{key}");
+        }
+    }
+}
+
+#[test]
+fn hung_disk_loses_its_leaders_and_no_timeout() {
+    let plan = ovens(1);
+    let keys = key_per_partition("hung", plan.partitions);
+    let others = key_per_partition("other", plan.partitions);
+    Trio::run_planned(plan, async |trio| {
+        trio.lead(0).await;
+        let client = trio.client(1).await;
+        let calls = join_all(keys.iter().map(|key| client.object::<Oven>(key).bake_within(4).into_future()));
+        let hang = async {
+            trio.advance(SECOND).await;
+            trio.cluster().slow_disk(0, Duration::from_secs(3_600));
+            // The record of the handover reaches the followers only in the partitions that are idle.
+            let writes = join_all(others[..2].iter().map(|key| client.object::<Oven>(key).touch().into_future()));
+            timeout(SECOND, writes).await.expect("the leaders leave within a second of virtual time")
+        };
+        let both = timeout(10 * SECOND, async { tokio::join!(calls, hang) });
+        let (calls, writes) = both.await.expect("the timeouts end the flows");
+        assert!(writes.iter().all(Result::is_ok), "{writes:?}");
+        assert!(calls.iter().all(|in_time| matches!(in_time, Ok(false))), "{calls:?}");
     });
 }
 
