@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
+use abide_model::id::NodeId;
+
 use crate::shutdown::Stop;
 
 /// The phases of a node, in order.
@@ -12,6 +14,8 @@ pub enum Phase {
     Starting,
     /// Requests are served.
     Ready,
+    /// The node finishes its requests in flight, so that its cluster can remove it.
+    Leaving,
     /// The node was permanently removed from its cluster and refuses all requests.
     Removed,
     /// Requests in flight are finished; new ones should go elsewhere.
@@ -25,6 +29,7 @@ impl Phase {
         match self {
             Self::Starting => "starting",
             Self::Ready => "ready",
+            Self::Leaving => "leaving its cluster",
             Self::Removed => "removed from its cluster",
             Self::Stopping => "stopping",
         }
@@ -35,13 +40,18 @@ impl Phase {
 #[derive(Clone, Debug)]
 pub struct Health {
     phase: Arc<AtomicU8>,
+    /// Requested when the node must prepare for its removal.
+    leaving: Stop,
+    /// Requested when the ingress has closed and has no requests left.
+    drained: Stop,
     /// Requested when the node was removed.
     removed: Stop,
 }
 
 impl Default for Health {
     fn default() -> Self {
-        Self { phase: Arc::new(AtomicU8::new(Phase::Starting as u8)), removed: Stop::default() }
+        let phase = Arc::new(AtomicU8::new(Phase::Starting as u8));
+        Self { phase, leaving: Stop::default(), drained: Stop::default(), removed: Stop::default() }
     }
 }
 
@@ -51,7 +61,8 @@ impl Health {
         match self.phase.load(Ordering::Acquire) {
             0 => Phase::Starting,
             1 => Phase::Ready,
-            2 => Phase::Removed,
+            2 => Phase::Leaving,
+            3 => Phase::Removed,
             _ => Phase::Stopping,
         }
     }
@@ -62,6 +73,34 @@ impl Health {
         if phase == Phase::Removed {
             self.removed.request();
         }
+    }
+
+    /// Prepares the node for its removal. Returns once that would fail no request.
+    pub async fn leave(&self) {
+        self.enter(Phase::Leaving);
+        self.leaving.request();
+        self.drained.requested().await;
+    }
+
+    /// Waits for a call of [`Health::leave`].
+    pub async fn leaving(&self) {
+        self.leaving.requested().await;
+    }
+
+    /// Ends the wait of [`Health::leave`].
+    pub fn note_drained(&self) {
+        self.drained.request();
+    }
+
+    /// Logs the removal and enters its phase. `by` is the peer that has reported it, if any.
+    pub(crate) fn note_removal(&self, by: Option<NodeId>) {
+        let by = by.map(tracing::field::display);
+        if self.leaving.is_requested() {
+            tracing::info!(by, "this node has left its cluster");
+        } else {
+            tracing::error!(by, "this node was removed from its cluster and no longer accepts requests");
+        }
+        self.enter(Phase::Removed);
     }
 
     /// Waits until the node has been removed from its cluster.

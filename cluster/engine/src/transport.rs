@@ -78,9 +78,11 @@ fn class_of(ask: &PeerRequest) -> RequestClass {
         PeerRequest::Call(Forwarded {
             invoke: Some(Invoke { target: Some(target), .. }), is_deployed: false, ..
         }) if target.form() == Form::Turn => RequestClass::Work,
-        PeerRequest::Call(_) | PeerRequest::Attach(_) | PeerRequest::Changes(_) | PeerRequest::Run(_) => {
-            RequestClass::Long
-        }
+        PeerRequest::Call(_)
+        | PeerRequest::Attach(_)
+        | PeerRequest::Changes(_)
+        | PeerRequest::Run(_)
+        | PeerRequest::Leave(_) => RequestClass::Long,
         PeerRequest::Join(_)
         | PeerRequest::Send(_)
         | PeerRequest::SendAgain(_)

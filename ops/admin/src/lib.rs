@@ -96,7 +96,7 @@ pub fn router(
         .merge(state::routes())
         .merge(subscriptions::routes())
         .with_state(engine.clone())
-        .merge(cluster::router(cluster::NodeControl { engine: engine.clone(), transport }))
+        .merge(cluster::router(cluster::NodeControl { engine: engine.clone(), transport, health: health.clone() }))
         .merge(erasures::router(engine.clone(), access.clone()))
         .merge(tokens::router(access.clone()))
         .merge(deployments::router(engine.clone(), config.into()))

@@ -21,7 +21,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
 use super::answer::{self, AdminError};
-use super::cluster::problems;
+use super::cluster::{problems, rollout};
 use super::request::Parameters;
 use super::subscriptions;
 
@@ -71,7 +71,7 @@ pub(super) fn router(engine: Engine, ingress_url: String, metrics: PrometheusHan
 async fn health(State(node): State<Arc<LocalNode>>) -> Response {
     match node.health.phase() {
         Phase::Ready => answer::json(&abide_api::Health { clock_off_ms: clock::off(), logs_ahead_ms: clock::ahead() }),
-        phase @ (Phase::Starting | Phase::Removed | Phase::Stopping) => AdminError::not_ready(phase).into_response(),
+        phase => AdminError::not_ready(phase).into_response(),
     }
 }
 
@@ -122,6 +122,7 @@ async fn refresh(node: Arc<LocalNode>, mut last: OwnedMutexGuard<Option<(Instant
     now.problems.extend(unread);
     now.not_ready = node.not_ready(ReadyScope::All);
     now.problems.splice(..0, problems::rows(node.engine.cluster()));
+    now.rollout = rollout::current(node.engine.cluster());
     if let Some((_, before)) = last.as_ref().filter(|(counted, _)| counted.elapsed() < CONTINUITY_MAX) {
         keep_since(&mut now.problems, &before.problems);
     }

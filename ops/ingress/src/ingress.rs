@@ -171,6 +171,13 @@ impl Ingress {
         Box::pin(Arc::clone(&self.0).serve(listener, settings, stop, drain))
     }
 
+    /// Returns whether no request is in flight, including those that a web application has passed on.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.0.request_slots.is_unused()
+    }
+
     /// Answers a request that a web application has passed on.
     fn answer_mounted<B>(&self, mut request: Request<B>) -> impl Future<Output = BufferedResponse> + Send + use<B>
     where
@@ -219,6 +226,8 @@ struct IngressState {
     uploads: Uploads,
     request_slots: Arc<Shares>,
     watcher_slots: Arc<Shares>,
+    /// The open responses by address. The callers behind a proxy together must leave it connections for calls.
+    open_responses: Arc<Shares>,
     /// The bytes of large events that their clients have not read yet.
     unsent_events: Arc<Shares>,
     visitors: Option<VisitorLimits>,
@@ -244,6 +253,8 @@ impl IngressState {
             uploads: Uploads::new(settings.body_bytes_max, BODIES_BYTES_MAX, settings.pace),
             request_slots: Shares::new(settings.requests_max as usize),
             watcher_slots: Shares::new(watchers_max),
+            // One address gets three quarters of this amount, which is seven eighths of the watchers.
+            open_responses: Shares::new(watchers_max.saturating_add(watchers_max / 6)),
             unsent_events: Shares::new(live::UNSENT_BYTES_MAX),
             stopping: Stop::default(),
             origins: settings.origins.clone(),

@@ -3,17 +3,41 @@
 //! A fixed share per client would not work behind a proxy, where all requests come from one address. Instead, a client
 //! may hold [`FREE_MULTIPLE`] times the free amount. A single client gets three quarters of the total. Its share
 //! shrinks as others take more, and some always remains for the next client.
+//!
+//! A client is an address, or a verified caller at an address. The users behind a proxy thus have their own shares, and
+//! so does each machine of a backend with one token.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::{IpAddr, Ipv6Addr};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use abide_api::Identity;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 /// The multiple of the free amount that one client may hold.
 const FREE_MULTIPLE: usize = 3;
+
+/// The client that a share belongs to.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Shareholder {
+    network: IpAddr,
+    /// A hash of the issuer and the name of a verified caller.
+    caller: Option<u64>,
+}
+
+impl Shareholder {
+    pub(crate) fn new(address: IpAddr, identity: Option<&Identity>) -> Self {
+        let caller = identity.map(|identity| {
+            let mut hasher = DefaultHasher::new();
+            (&identity.issuer, &identity.name).hash(&mut hasher);
+            hasher.finish()
+        });
+        Self { network: client(address), caller }
+    }
+}
 
 /// Tracks the free amount and the amount that each client holds.
 pub(crate) struct Shares {
@@ -25,7 +49,7 @@ pub(crate) struct Shares {
 struct ShareLedger {
     free: usize,
     /// Clients that hold nothing have no entry.
-    held: BTreeMap<IpAddr, usize>,
+    held: BTreeMap<Shareholder, usize>,
 }
 
 impl Shares {
@@ -38,7 +62,16 @@ impl Shares {
 
     /// Creates an empty reservation for the client at `address`.
     pub(crate) fn reservation(self: &Arc<Self>, address: IpAddr) -> Reservation {
-        Reservation { shares: Arc::clone(self), client: client(address), amount: 0 }
+        self.reservation_of(Shareholder::new(address, None))
+    }
+
+    pub(crate) fn reservation_of(self: &Arc<Self>, client: Shareholder) -> Reservation {
+        Reservation { shares: Arc::clone(self), client, amount: 0 }
+    }
+
+    /// Returns whether no client holds anything.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.taken().held.is_empty()
     }
 
     fn taken(&self) -> MutexGuard<'_, ShareLedger> {
@@ -54,13 +87,13 @@ impl Shares {
 /// An amount that one client holds until this is dropped.
 pub(crate) struct Reservation {
     shares: Arc<Shares>,
-    client: IpAddr,
+    client: Shareholder,
     amount: usize,
 }
 
 impl Reservation {
     pub(crate) fn client(&self) -> IpAddr {
-        self.client
+        self.client.network
     }
 
     /// Returns the amount that the client holds in all of its reservations.

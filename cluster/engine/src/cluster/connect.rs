@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::wire::NodeAddress;
 use super::{Cluster, Route};
-use crate::health::{Health, Phase};
+use crate::health::Health;
 use crate::shutdown::Stop;
 
 /// Maximum time a starting node waits to learn all leaders.
@@ -30,8 +30,7 @@ pub async fn roster(cluster: Cluster, peers: Peers, seeds: Vec<NodeAddress>, hea
         for (node, row) in &wanted.nodes {
             if row.state() == NodeState::Removed {
                 if *node == cluster.node() {
-                    tracing::error!("this node was removed from its cluster and no longer accepts requests");
-                    health.enter(Phase::Removed);
+                    health.note_removal(None);
                     return;
                 }
                 peers.ban(node.0);

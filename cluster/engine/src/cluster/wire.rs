@@ -174,7 +174,7 @@ pub struct NodeStatus {
     /// See [`crate::driver::DriverSettings::build`]; 0 for builds up to level 14, like the next three fields.
     #[prost(fixed64, tag = "63")]
     pub handlers_build: u64,
-    /// Its setting `upgrade.hold_level`.
+    /// Its setting `upgrade.hold_level`, or `lifted_level` if that is higher. 0 if it holds no level.
     #[prost(uint32, tag = "64")]
     pub held_level: u32,
     /// Whether it is stopping, and needs a quorum for the results of its steps.
@@ -185,6 +185,12 @@ pub struct NodeStatus {
     /// `None` for builds up to level 14.
     #[prost(message, optional, tag = "67")]
     pub links: Option<LinkReport>,
+    /// The level to which an operator has lifted all holds; 0 if it knows of no such order.
+    #[prost(uint32, tag = "80")]
+    pub lifted_level: u32,
+    /// The age of its process; `None` in its first process, and for builds up to level 15.
+    #[prost(uint64, optional, tag = "81")]
+    pub since_restart_ms: Option<u64>,
 }
 
 /// The part of a node's status that describes one replica.
@@ -279,7 +285,7 @@ pub struct HashPoint {
 pub(crate) struct Request {
     #[prost(
         oneof = "PeerRequest",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25, 26, 30, 31, 32, 36, 37, 38, 50, 51"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25, 26, 30, 31, 32, 36, 37, 38, 50, 51, 60"
     )]
     pub(crate) ask: Option<PeerRequest>,
 }
@@ -356,6 +362,9 @@ pub(crate) enum PeerRequest {
     /// Requests the limit at which an attempt waits for a slot.
     #[prost(message, tag = "51")]
     SlotWait(InvocationRef),
+    /// Announces the node's removal. The answer comes once its requests in flight have ended. Since level 16.
+    #[prost(bool, tag = "60")]
+    Leave(bool),
 }
 
 /// A request to join the cluster.

@@ -165,7 +165,7 @@ impl Engine {
                 delegations::serve_attempt_commands(&self.0.router, commands).await
             }
             // `PeerService` handles these itself.
-            PeerRequest::Join(_) | PeerRequest::Meet(_) => Err(Refusal::NotFound),
+            PeerRequest::Join(_) | PeerRequest::Meet(_) | PeerRequest::Leave(_) => Err(Refusal::NotFound),
         };
         response.unwrap_or_else(|refusal| PeerResponse::Refused(WireRefusal::from(refusal)))
     }

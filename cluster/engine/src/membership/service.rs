@@ -108,6 +108,10 @@ impl PeerService {
                 engine.cluster().locate(&nodes);
                 Ok(PeerResponse::Met(Addresses { nodes: engine.cluster().reported_addresses() }))
             }
+            PeerRequest::Leave(_) => {
+                self.health.leave().await;
+                Ok(PeerResponse::NoResult(true))
+            }
             ask => Ok(engine.serve(ask).await),
         }
     }
@@ -166,8 +170,7 @@ impl PeerHandler for PeerService {
 
     fn banned(&self, by: u32) {
         if self.health.phase() < Phase::Removed {
-            tracing::error!(by = %NodeId(by), "this node was removed from its cluster and no longer accepts requests");
-            self.health.enter(Phase::Removed);
+            self.health.note_removal(Some(NodeId(by)));
         }
     }
 

@@ -3,7 +3,7 @@
 //! | node | remove | remove with `force` | replace |
 //! |---|---|---|---|
 //! | removed | done | done | done |
-//! | empty | removed | removed | removed, if it is dead; else 409 |
+//! | empty | removed, once its requests have ended | the same | removed, if it is dead; else 409 |
 //! | alive, not empty | 409: drain it first | 409 | 409: drain it |
 //! | dead, not empty | 409 | removed: its groups continue with their other replicas | drained, and removed in the background; 202 |
 //!
@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use abide_engine::health::Phase;
 use abide_engine::membership;
 use abide_model::command::{MetaAction, PlaceReplicas};
 use abide_model::id::{NodeId, PartitionId};
@@ -37,6 +38,7 @@ const ATTEMPTS: usize = 5;
 /// Maximum time that a removal waits for the groups that the node has already left.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 const SETTLE_POLL: Duration = Duration::from_millis(50);
+const LIVENESS_POLL: Duration = Duration::from_millis(500);
 
 pub(super) fn routes<H: ClusterControl>() -> Router<H> {
     Router::new()
@@ -57,8 +59,37 @@ async fn remove<H: ClusterControl>(
         may_be_forced(&view, node, force)?;
         abandon(&control, node).await?;
     }
-    set_state(&control, node, NodeState::Removed).await?;
+
+    // The meta group refuses the removal unless another node is active, and the node must then keep serving.
+    let has_heir = view.wanted.nodes.iter().any(|(other, row)| *other != node && row.state() == NodeState::Active);
+    if !gone && has_heir && view.is_alive(node) {
+        // A node never reopens its ingress, so the removal must continue if the client disconnects.
+        let removal = tokio::spawn(remove_running(control.clone(), node));
+        removal.await.unwrap_or_else(|_| Err(AdminError::not_ready(Phase::Stopping)))?;
+    } else {
+        set_state(&control, node, NodeState::Removed).await?;
+    }
     Ok(answer::json(&details(&ClusterView::of(control.cluster()), node)))
+}
+
+/// Removes an empty node after its requests in flight have ended. The other nodes refuse a removed node, so those
+/// requests could no longer receive their results.
+async fn remove_running<H: ClusterControl>(control: H, node: NodeId) -> Result<(), AdminError> {
+    // An active node could receive replicas during the wait.
+    if ClusterView::of(control.cluster()).state(node) == Some(NodeState::Active) {
+        set_state(&control, node, NodeState::Draining).await?;
+    }
+
+    let until_dead = async {
+        while ClusterView::of(control.cluster()).is_alive(node) {
+            sleep(LIVENESS_POLL).await;
+        }
+    };
+    tokio::select! {
+        () = control.request_leave(node) => {}
+        () = until_dead => {}
+    }
+    set_state(&control, node, NodeState::Removed).await
 }
 
 /// Returns the view once a node without placements counts as empty, or after [`SETTLE_TIME`].

@@ -81,7 +81,10 @@ pub(super) fn run(context: &CliContext, command: NodesCommand) -> Result<(), Cli
             context
                 .output
                 .confirm(&format!("Remove {node} permanently{what}? Its data folder cannot be used again."))?;
-            let answer = order(context, &path(&node, "remove").with("force", force.then_some("true")))?;
+            // A running node first finishes its requests, which can outlast the timeout.
+            let admin = context.admin.without_timeout()?;
+            let removal = path(&node, "remove").with("force", force.then_some("true"));
+            let answer: ParsedResponse<NodeDetails> = admin.request(&Method::POST, &removal)?;
             context.output.result(&answer, |_| format!("{node} is removed\n"))
         }
         NodesCommand::Replace { node, until } => {
@@ -236,6 +239,7 @@ fn alive(node: &Node) -> TableCell {
         _ if node.alive && node.stopping => TableCell::toned("stopping", Tone::Warning),
         _ if node.alive && node.slow_disk_ms.is_some() => TableCell::toned("slow disk", Tone::Warning),
         _ if node.alive => TableCell::toned("yes", Tone::Good),
+        _ if node.just_stopped => TableCell::toned("just stopped", Tone::Warning),
         Some(ms) => TableCell::toned(format!("no, for {}", span(Duration::from_millis(ms))), Tone::Bad),
         None => TableCell::toned("no", Tone::Bad),
     }
