@@ -53,8 +53,10 @@ pub(super) struct StateTracker {
     recorded: BTreeSet<String>,
     introduced: bool,
     /// A workflow stores its defaults without a change, so its indexes list it while it waits. An object without state
-    /// does not, because it may have been deleted.
+    /// needs a save for that, because it may have been deleted.
     is_workflow: bool,
+    /// The number of calls of `cx.save()`, without the refused ones.
+    saves: u32,
     /// The NaN and infinities in the struct as it was loaded.
     non_finite: NonFiniteFields,
     save: SavePhase,
@@ -167,7 +169,7 @@ impl StateTracker {
         let has_migration = self.code.as_ref().is_some_and(|code| code.layout.migrate.is_some());
         self.rules >= StateLevel::Level14
             && self.writer.is_none()
-            && (self.is_workflow || !self.stored.is_empty())
+            && (self.is_workflow || self.saves > 0 || !self.stored.is_empty())
             && (has_migration || self.seen != self.stored)
     }
 }

@@ -97,6 +97,7 @@ impl Replay {
 
     pub(crate) fn begin_save(&mut self) {
         self.state.save = SavePhase::Begun;
+        self.state.saves = self.state.saves.saturating_add(1);
         self.note_save_in_borrow();
     }
 
@@ -118,7 +119,10 @@ impl Replay {
             self.take_refusal(fields, report).or_else(|| self.refuse_growth(fields, report))
         });
         match refusal {
-            Some(failure) => self.state.save = SavePhase::Refused(failure),
+            Some(failure) => {
+                self.state.save = SavePhase::Refused(failure);
+                self.state.saves = self.state.saves.saturating_sub(1);
+            }
             None => self.stage_state(state),
         }
     }
