@@ -70,6 +70,7 @@ pub fn hand_over<T: Entity>(entity: &T, operand: AwaitOperand, helper: Option<&s
         replay.stage_state(state);
     }
     replay.settle();
+    replay.end_commit();
     replay.saw_all();
     true
 }

@@ -98,17 +98,29 @@ impl Replay {
     /// Drops the requests at the front of the journal that the code has not made. Call it when the code does something
     /// else instead.
     pub(super) fn drop_passed_acquires(&mut self) {
-        while self.journal.code_at(0) == Some(Code::ACQUIRE)
-            && let Some(Ok(next)) = self.journal.peek(0)
-            && let Ok(request) = next.message.decode::<PermitRequest>()
-            && self.drop_acquire(request.completion)
-        {}
+        while let Some(completion) = self.unreached_acquire(0) {
+            self.drop_acquire(completion);
+        }
     }
 
-    /// Removes a request that the code has not made from the replay, and returns its permit. Returns whether there was
-    /// one.
-    fn drop_acquire(&mut self, completion: u32) -> bool {
-        let Some(request) = self.permits.acquires.0.get_mut(&completion).and_then(Option::take) else { return false };
+    /// Returns the number of requests at the front of the journal that the code has not made.
+    pub(super) fn count_unreached_acquires(&self) -> usize {
+        (0..usize::MAX).map_while(|place| self.unreached_acquire(place)).count()
+    }
+
+    /// Returns the completion id of the command at `place`, if it is a request that the code has not made.
+    fn unreached_acquire(&self, place: usize) -> Option<u32> {
+        if self.journal.code_at(place) != Some(Code::ACQUIRE) {
+            return None;
+        }
+        let command = self.journal.peek(place)?.ok()?;
+        let PermitRequest { completion, .. } = command.message.decode().ok()?;
+        matches!(self.permits.acquires.0.get(&completion), Some(Some(_))).then_some(completion)
+    }
+
+    /// Removes a request that the code has not made from the replay, and returns its permit.
+    fn drop_acquire(&mut self, completion: u32) {
+        let Some(request) = self.permits.acquires.0.get_mut(&completion).and_then(Option::take) else { return };
         if let Some(place) = self.journal.find_completion(completion) {
             self.journal.remove(place..place + 1);
         }
@@ -117,7 +129,6 @@ impl Replay {
         if !(was_granted && request.limit.is_rate()) {
             self.report_acquire(AcquireChange { completion, limit: None, is_withdrawn: false });
         }
-        true
     }
 
     fn result_place(&self, completion: u32) -> Option<usize> {

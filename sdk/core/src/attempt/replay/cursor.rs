@@ -21,6 +21,8 @@ pub(super) struct RecordedCommand {
 pub(super) struct JournalCursor {
     /// Large commands of a stored journal have no payload here.
     remaining: VecDeque<RecordedCommand>,
+    /// See [`JournalCursor::hide_next`].
+    hidden: Vec<RecordedCommand>,
     unloaded: UnloadedEntries,
     types: ValueTypes,
     /// The index of the latest entry whose command the code has issued, or whose result it has seen.
@@ -102,6 +104,18 @@ impl JournalCursor {
     /// Drops the next `count` commands, or all if fewer remain.
     pub(super) fn drop_next(&mut self, count: usize) {
         self.remove(0..count.min(self.remaining.len()));
+    }
+
+    /// Hides the next `count` commands, which must exist, so that the code can pass later ones first.
+    pub(super) fn hide_next(&mut self, count: usize) {
+        self.hidden.extend(self.remaining.drain(..count));
+    }
+
+    /// Makes the hidden commands the next ones again.
+    pub(super) fn restore_hidden(&mut self) {
+        while let Some(command) = self.hidden.pop() {
+            self.remaining.push_front(command);
+        }
     }
 
     /// Drops the commands at `places`, which must exist.

@@ -41,6 +41,7 @@ impl Replay {
         self.is_exclusive() && self.object == Some(object)
     }
 
+    /// Returns whether this `.await` journals the state. If so, call [`Replay::end_commit`] afterwards.
     pub(in crate::attempt) fn commits_in_helper(
         &mut self,
         helper: &str,
@@ -50,6 +51,10 @@ impl Replay {
         let gate = format!("$abide.helper {helper}");
         let has_changes = fields != self.state.seen() || report.collections.iter().any(|it| it.lock().is_due());
         if has_changes {
+            let may_still_acquire = self.outgoing.staged().is_empty() && !self.is_past_gate(&gate);
+            if may_still_acquire && let count @ 1.. = self.count_unreached_acquires() {
+                return self.commits_before_acquires(count, fields, report);
+            }
             self.drop_passed_acquires();
         }
         if !self.is_replaying() {
@@ -67,6 +72,24 @@ impl Replay {
         }
         // After a plain method, a later change can precede the commands that are staged now.
         self.outgoing.staged().is_empty() || !self.journal.code_at(0).is_some_and(is_part_of_write)
+    }
+
+    /// Decides an `.await` at which the journal continues with `count` requests for permits.
+    ///
+    /// The awaited function has not run yet. It may still make those requests, or a deploy may have removed them. They
+    /// therefore stay in the journal, and the helper replays its changes if they follow the requests.
+    fn commits_before_acquires(&mut self, count: usize, fields: &Fields, report: &StateReport) -> bool {
+        self.journal.hide_next(count);
+        let is_recorded = self.is_replaying() && self.continues_with(fields, report);
+        if !is_recorded {
+            self.journal.restore_hidden();
+        }
+        is_recorded
+    }
+
+    /// Restores the requests for permits that the changes of a helper have passed.
+    pub(in crate::attempt) fn end_commit(&mut self) {
+        self.journal.restore_hidden();
     }
 
     /// Returns whether the next commands of the journal store all changes since the state was last seen.
