@@ -1,5 +1,6 @@
 //! Flows that are split into methods.
 
+mod acquires;
 mod deploys;
 mod reports;
 

@@ -3,6 +3,7 @@
 mod conversions;
 mod deploys;
 mod refusals;
+mod saves;
 
 use abide::IndexValue;
 use abide::Map;
