@@ -3,7 +3,7 @@
 //! Old and new builds must apply an entry identically, so a changed rule compares the entry's level with a constant.
 //! The constants never change, because old logs contain entries of every level. [`crate::codec`] lists the releases.
 
-use crate::codec::{LEVEL_8, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14, LEVEL_15};
+use crate::codec::{LEVEL_8, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13, LEVEL_14, LEVEL_15, LEVEL_16};
 use crate::error::BUILD_TOO_OLD;
 use crate::protocol::Failure;
 
@@ -243,3 +243,7 @@ pub const HANDOVERS: u8 = LEVEL_15;
 pub const ACTIVE_BUILDS: u8 = LEVEL_15;
 /// A new leader starts the work that waits for code.
 pub const CODE_WAKES: u8 = LEVEL_15;
+/// A sent transaction tries again soon after an obstacle that is usually brief.
+pub const BRIEF_OBSTACLES: u8 = LEVEL_16;
+/// A success also removes the credentials among the headers of a Kafka record.
+pub const RECORD_CREDENTIAL_REMOVAL: u8 = LEVEL_16;

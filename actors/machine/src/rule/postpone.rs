@@ -29,6 +29,9 @@ use crate::txn::Txn;
 
 /// The pauses of a sent or held transaction, in ms. They double with each try, and are long because thousands can wait.
 const SENT_PAUSES_MS: RangeInclusive<u64> = 4_000..=30_000;
+/// The pauses of a sent transaction after a [brief](is_brief) obstacle, in ms. Its whole line waits as long, so they
+/// start short. They reach those of [`SENT_PAUSES_MS`] after seven tries.
+const BRIEF_PAUSES_MS: RangeInclusive<u64> = 50..=30_000;
 /// The pauses while a caller or the rest of a mailbox waits, in ms.
 const AWAITED_PAUSES_MS: RangeInclusive<u64> = 50..=1_000;
 /// The longest time that a later part waits for its key, in ms. The earlier keys are blocked meanwhile.
@@ -98,6 +101,12 @@ fn is_first_overtaken(row: &InvocationRow, failure: &Failure, obstacle: Obstacle
         && row.last_failure.as_ref().is_some_and(|last| !last.message.starts_with(&failure.message))
 }
 
+/// Returns whether `obstacle` often passes within a second. A busy key has already outlasted a wait of seconds, and
+/// each further try would block the earlier keys for as long again.
+fn is_brief(obstacle: Obstacle) -> bool {
+    matches!(obstacle, Obstacle::HeldKey | Obstacle::Reservation | Obstacle::Release)
+}
+
 /// Returns `None` if the caller receives the failure instead.
 fn next_try(
     txn: &Txn<'_>,
@@ -113,7 +122,13 @@ fn next_try(
     let history = txn.get::<Failures>(&id)?;
     let tries = history.as_ref().map_or(0, |history| history.total);
     let is_patient = is_sent(row) || obstacle == Obstacle::HeldCode;
-    let pauses = if is_patient && part::of(row).is_some() { SENT_PAUSES_MS } else { AWAITED_PAUSES_MS };
+    let pauses = if !is_patient || part::of(row).is_none() {
+        AWAITED_PAUSES_MS
+    } else if is_brief(obstacle) && txn.has_level(level::BRIEF_OBSTACLES) {
+        BRIEF_PAUSES_MS
+    } else {
+        SENT_PAUSES_MS
+    };
     let pause = pauses.start().saturating_mul(2_u64.saturating_pow(tries)).min(*pauses.end());
     // Rivals would otherwise meet again at every try.
     let jitter = u64::try_from(id.unique % u128::from(pause / 2)).unwrap_or_default();

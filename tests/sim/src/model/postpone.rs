@@ -70,7 +70,11 @@ impl PartitionModel {
     fn pause_after(&self, id: InvocationId, obstacle: Obstacle) -> Option<u64> {
         let inv = &self.invocations[&id];
         let is_patient = self.is_sent(id) || obstacle == Obstacle::HeldCode;
-        let (first, longest) = if is_patient && inv.target.part.is_some() { (4_000_u64, 30_000) } else { (50, 1_000) };
+        let (first, longest) = match obstacle {
+            _ if !is_patient || inv.target.part.is_none() => (50_u64, 1_000),
+            Obstacle::HeldKey | Obstacle::Reservation | Obstacle::Release => (50, 30_000),
+            _ => (4_000, 30_000),
+        };
         let pause = (first << inv.history.total.min(10)).min(longest);
         let pause = pause - (id.unique % u128::from(pause / 2)) as u64;
         if is_patient || matches!(obstacle, Obstacle::IndexBuild | Obstacle::Release) {
