@@ -97,6 +97,20 @@ async fn postponed_sends_keep_their_order_while_other_keys_pass(world: World) {
 }
 
 #[abide::test(world = bank())]
+async fn line_behind_short_flows_commits_in_each_gap(world: World) {
+    const FLOW: Duration = Duration::from_millis(400);
+    let client = world.client();
+    for round in 1..=5 {
+        client.object::<Purse>(last()).hold(FLOW).send().await.unwrap();
+        for _ in 0..3 {
+            transfer(&client, 1).send().await.unwrap();
+        }
+        world.advance(2 * FLOW).await;
+        assert_eq!(world.state::<Purse>(&last()).balance, 3 * round);
+    }
+}
+
+#[abide::test(world = bank())]
 async fn calls_behind_an_old_flow_wait_side_by_side(world: World) {
     let client = world.client();
     let holder = client.object::<Purse>(last()).hold(MINUTE + 7 * SECOND).send().await.unwrap().id;

@@ -1,5 +1,8 @@
-use abide_model::codec::{LEVEL_14, LEVEL_15};
-use abide_model::table::TransactionLines;
+use abide_model::codec::{LEVEL_14, LEVEL_15, LEVEL_16};
+use abide_model::command::{OutboxBody, Outcome};
+use abide_model::protocol::Failure;
+use abide_model::table::{Status, TransactionLines};
+use abide_model::transaction::Obstacle;
 
 use super::*;
 
@@ -73,4 +76,30 @@ fn full_line_refuses_only_transactions_on_its_objects() {
         let further = Invoke { id: bytes(id_on(a, 6)), ..sent_transaction([a, later]) };
         assert_eq!(refused_with(&pair.of(a).apply_request(1, invoked(further))), refusal);
     }
+}
+
+/// Returns the pause in ms after the first try of a sent transaction has met `obstacle`.
+fn first_pause(level: u8, obstacle: Obstacle) -> u64 {
+    let [a, b] = keys();
+    let mut pair = PartitionPair::obstructed();
+    let (key, mut message) = pair.of(b).rows.all::<Outbox>().remove(0);
+    let Some(OutboxBody::Response(response)) = &mut message.body else { panic!("{message:?}") };
+    response.outcome = Some(Outcome::failure(obstacle.mark(Failure::new(409, "not now"))));
+    pair.of(b).rows.put::<Outbox>(&key, &message);
+
+    pair.of(a).machine.set_version(level);
+    pair.deliver();
+    let status = pair.of(a).rows.row::<Invocations>(&id_on(a, 1)).unwrap().status;
+    let Some(Status::BackingOff(due)) = status else { panic!("{status:?}") };
+    due - pair.of(a).machine.log_time().0
+}
+
+#[test]
+fn first_pause_after_a_brief_obstacle_is_short_from_level_16_on() {
+    let brief = [Obstacle::HeldKey, Obstacle::Reservation, Obstacle::Release];
+    let lasting = [Obstacle::BusyKey, Obstacle::MissingCode, Obstacle::IndexBuild, Obstacle::HeldCode];
+    // The transaction's id takes 1 ms of jitter off each pause.
+    assert_eq!(brief.map(|obstacle| first_pause(LEVEL_15, obstacle)), [3_999; 3]);
+    assert_eq!(brief.map(|obstacle| first_pause(LEVEL_16, obstacle)), [49; 3]);
+    assert_eq!(lasting.map(|obstacle| first_pause(LEVEL_16, obstacle)), [3_999; 4]);
 }
