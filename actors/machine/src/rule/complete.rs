@@ -135,8 +135,19 @@ fn drop_credentials(txn: &mut Txn<'_>, id: InvocationId) -> Result<(), ReadError
 fn remove_credentials(txn: &Txn<'_>, input: &mut Input) -> bool {
     let before = input.headers.len();
     let covers_proxies = txn.has_level(level::PROXY_TOKEN_REMOVAL);
-    input.headers.retain(|header| if covers_proxies { !is_secret(&header.key) } else { !is_credential(&header.key) });
-    let has_masked_query = covers_proxies && credentials::mask(&mut input.headers);
+    if !covers_proxies {
+        input.headers.retain(|header| !is_credential(&header.key));
+        return input.headers.len() < before;
+    }
+
+    let covers_records = txn.has_level(level::RECORD_CREDENTIAL_REMOVAL);
+    let is_covered = |name: &str| covers_records || !name.starts_with(credentials::RECORD_PREFIX);
+    input.headers.retain(|header| !(is_covered(&header.key) && is_secret(&header.key)));
+
+    let mut has_masked_query = false;
+    for header in input.headers.iter_mut().filter(|header| is_covered(&header.key)) {
+        has_masked_query |= credentials::mask(std::slice::from_mut(header));
+    }
     input.headers.len() < before || has_masked_query
 }
 

@@ -15,6 +15,10 @@ pub const NAMES: [&str; 3] = ["authorization", "proxy-authorization", "cookie"];
 pub const PASSED_BY_DEFAULT: [&str; 2] = ["authorization", "cookie"];
 /// The text that is shown in place of a secret.
 pub const MASK: &str = "*****";
+/// The start of the names under which a handler receives the headers of a Kafka record.
+pub const RECORD_PREFIX: &str = "kafka.header.";
+/// The end of such a name if the value is not UTF-8.
+pub const BINARY_SUFFIX: &str = ".base64";
 
 /// The headers in which authenticating proxies and API gateways pass tokens on.
 const PROXY_HEADERS: &[&str] = &[
@@ -60,6 +64,7 @@ pub fn is_credential(name: &str) -> bool {
 /// Returns whether the whole value of the header `name` is a secret.
 #[must_use]
 pub fn is_secret(name: &str) -> bool {
+    let name = original_name(name);
     let prefix = name.get(..PROXY_HEADER_PREFIX.len()).unwrap_or_default();
     is_credential(name) || is_among(name, PROXY_HEADERS) || prefix.eq_ignore_ascii_case(PROXY_HEADER_PREFIX)
 }
@@ -89,7 +94,7 @@ pub fn mask(headers: &mut [Header]) -> bool {
 /// Returns the URL in `header` with masked `parameters`, or `None` if the header has no URL with any of them.
 #[must_use]
 pub fn masked_query(header: &Header, parameters: &[impl AsRef<str>]) -> Option<String> {
-    if !is_among(&header.key, URL_HEADERS) {
+    if !is_among(original_name(&header.key), URL_HEADERS) {
         return None;
     }
     let (path, query) = header.value.split_once('?')?;
@@ -101,6 +106,12 @@ pub fn masked_query(header: &Header, parameters: &[impl AsRef<str>]) -> Option<S
     let pairs: Vec<String> =
         query.split('&').map(|pair| masked_pair(pair).unwrap_or_else(|| pair.to_owned())).collect();
     Some(format!("{path}?{}", pairs.join("&")))
+}
+
+/// Returns the name that a header had in its Kafka record. Other names stay as they are.
+fn original_name(name: &str) -> &str {
+    let Some(own) = name.strip_prefix(RECORD_PREFIX) else { return name };
+    own.strip_suffix(BINARY_SUFFIX).unwrap_or(own)
 }
 
 fn is_among(name: &str, names: &[impl AsRef<str>]) -> bool {
