@@ -7,6 +7,7 @@ use abide_engine::{clock, random};
 use abide_model::command::{Access, Invoke, Target};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, HEADERS_MAX};
+use abide_model::protocol::credentials::{BINARY_SUFFIX, RECORD_PREFIX};
 use abide_model::protocol::{Failure, Header};
 use abide_model::subscription::{ErasedKeys, RecordMark, RejectedRecord, SourceId};
 use base64::Engine as _;
@@ -118,8 +119,10 @@ fn headers_of(source: &SourceId, record: &impl Message) -> Result<Vec<Header>, F
         let value = own.value.unwrap_or_default();
         match str::from_utf8(value) {
             Ok(text) if matches!(own.key, "traceparent" | "tracestate") => headers.push(header(own.key, text)),
-            Ok(text) => headers.push(header(format!("kafka.header.{}", own.key), text)),
-            Err(_) => headers.push(header(format!("kafka.header.{}.base64", own.key), URL_SAFE.encode(value))),
+            Ok(text) => headers.push(header(format!("{RECORD_PREFIX}{}", own.key), text)),
+            Err(_) => {
+                headers.push(header(format!("{RECORD_PREFIX}{}{BINARY_SUFFIX}", own.key), URL_SAFE.encode(value)))
+            }
         }
     }
     let bytes: usize = headers.iter().map(|header| header.key.len() + header.value.len()).sum();
@@ -173,5 +176,17 @@ mod tests {
         assert!(headers_of(&source, &record(None, "", &own)).unwrap().ends_with(&expected));
         let many = [("a", &b""[..]); HEADERS_MAX];
         assert_eq!(headers_of(&source, &record(None, "", &many)).unwrap_err().code, TOO_LARGE);
+    }
+
+    #[test]
+    fn credentials_among_own_headers_reach_the_handler_and_are_masked_for_operators() {
+        let own =
+            [("Authorization", &b"secret"[..]), ("x-api-key", &[0xff]), ("referer", b"/?jwt=a"), ("color", b"red")];
+        let headers = headers_of(&SourceId::default(), &record(None, "", &own)).unwrap();
+        let own = &headers[headers.len() - own.len()..];
+        assert_eq!(Vec::from_iter(own.iter().map(|header| &header.value)), ["secret", "_w==", "/?jwt=a", "red"]);
+
+        let shown = Vec::from_iter(own.iter().map(abide_model::protocol::credentials::masked));
+        assert_eq!(shown, ["*****", "*****", "/?jwt=*****", "red"]);
     }
 }

@@ -1,6 +1,6 @@
 //! Sizes, cyclic calls and credentials before and after feature level 9.
 
-use abide_model::codec::{LEVEL_8, LEVEL_9, LEVEL_12, LEVEL_13};
+use abide_model::codec::{LEVEL_8, LEVEL_9, LEVEL_12, LEVEL_13, LEVEL_15, LEVEL_16};
 use abide_model::command::{Body, Command, FlowMessage, Invoke};
 use abide_model::limits::{BODY_BYTES_MAX, FAILURE_MESSAGE_BYTES_MAX};
 use abide_model::protocol::{Call, Code, Failure, Header, Input, Output, OutputResult};
@@ -102,6 +102,19 @@ fn retained_journal_drops_proxy_tokens_from_level_13_on() {
     let sent = headers(&[("x-forwarded-access-token", "a"), ("referer", "/?access_token=b")]);
     let cleaned = headers(&[("referer", "/?access_token=*****")]);
     for (version, kept) in [(LEVEL_12, &sent), (LEVEL_13, &cleaned)] {
+        let mut world = world(version);
+        world.apply(invoked(Invoke { headers: sent.clone(), journal_retention_ms: 1_000, ..invoke(1, plain_flow()) }));
+        world.append(id(1), vec![output("done"), end()]);
+        assert_eq!(&input_of(&world, 1).headers, kept);
+    }
+}
+
+#[test]
+fn retained_journal_drops_credentials_of_records_from_level_16_on() {
+    let header = |name: &str, value: &str| Header { key: format!("kafka.header.{name}"), value: value.into() };
+    let sent = vec![header("authorization", "a"), header("x-api-key.base64", "b"), header("referer", "/?token=c")];
+    let cleaned = vec![header("referer", "/?token=*****")];
+    for (version, kept) in [(LEVEL_15, &sent), (LEVEL_16, &cleaned)] {
         let mut world = world(version);
         world.apply(invoked(Invoke { headers: sent.clone(), journal_retention_ms: 1_000, ..invoke(1, plain_flow()) }));
         world.append(id(1), vec![output("done"), end()]);
