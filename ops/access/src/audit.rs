@@ -84,8 +84,8 @@ impl RepeatWindow {
         let count = std::mem::take(&mut self.repeats);
         (count > 0).then(|| {
             // The first entry names the key. This one may be stored after an erasure has redacted that entry.
-            let path =
-                KeyPath::parse(&first.path).map_or_else(|| first.path.clone(), |path| path.with_key(KeyPath::REPEATED));
+            let route = first.path.split_once('?').map_or(first.path.as_str(), |(route, _)| route);
+            let path = KeyPath::parse(route).map_or_else(|| route.to_owned(), |path| path.with_key(KeyPath::REPEATED));
             AuditRow { time: clock::wall().0, count, path, request: Some(self.request), ..first.clone() }
         })
     }

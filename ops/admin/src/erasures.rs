@@ -3,6 +3,7 @@
 //! Keys arrive only in the body, because paths reach the audit log and the logs of nodes and proxies.
 
 pub(crate) mod audit;
+mod free_text;
 
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ pub struct KeyPath<'a> {
 }
 
 impl<'a> KeyPath<'a> {
-    /// Replaces the key in an entry that only counts repeats.
+    /// Replaces a text that is not recorded, such as the key in an entry that only counts repeats.
     pub const REPEATED: &'static str = "*";
     /// Replaces an erased key.
     pub const ERASED: &'static str = "(erased)";

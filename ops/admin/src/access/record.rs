@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use abide_access::{AuditEvent, Authenticator, Denial};
+use abide_access::{AuditEvent, Authenticator, Denial, KeyPath};
 use abide_api::{ClientAddr, Identity, Role, input};
 use abide_model::access::AuditClass;
 use axum::http::request::Parts;
@@ -11,6 +11,9 @@ use axum::http::{Method, StatusCode};
 use serde_json::value::RawValue;
 
 use super::rule::AccessRule;
+
+/// The query parameters that are recorded without their values. These may encode a key, so an erasure could miss it.
+const UNRECORDED_VALUES: [&str; 2] = ["after", "idempotency_key"];
 
 /// Records its request when dropped, so that closing the connection does not evade the audit.
 pub(super) struct RequestRecord<'a> {
@@ -33,7 +36,9 @@ impl<'a> RequestRecord<'a> {
     pub(super) fn new(access: &'a Authenticator, head: &Parts, rule: &AccessRule) -> Self {
         let known = rule.route.filter(|_| rule.is_change()).map(|route| route.query).unwrap_or_default();
         let given = known.iter().filter_map(|(name, _)| {
-            Some(format!("{name}={}", abide_engine::delay::parameter(head.uri.query()?, name)?))
+            let value = abide_engine::delay::parameter(head.uri.query()?, name)?;
+            let recorded = if UNRECORDED_VALUES.contains(name) { KeyPath::REPEATED } else { &value };
+            Some(format!("{name}={recorded}"))
         });
         Self {
             access,

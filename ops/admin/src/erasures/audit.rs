@@ -16,6 +16,8 @@ use abide_model::view::{RawView, ReadError, View};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
+use super::free_text;
+
 /// Rows that one read on the driver's thread returns.
 const STEP_ROWS: usize = 1_000;
 /// The method of the entry that every erasure leaves.
@@ -29,10 +31,43 @@ struct KeyMention {
     redaction: AuditRedaction,
 }
 
+/// An audit entry that names a key, or has texts that may contain one.
+struct Candidate {
+    /// The service and the key, as in [`KeyMention`].
+    named: Option<(Option<String>, String)>,
+    texts: Vec<String>,
+    /// Removes the key and all texts, so that concurrent erasures cannot restore each other's keys.
+    redaction: AuditRedaction,
+}
+
+impl Candidate {
+    fn of(number: u64, row: &AuditRow) -> Option<Self> {
+        let query = free_text::split_query(&row.path);
+        let filter = row.detail.as_deref().and_then(|detail| field(detail, "filter"));
+        let filter = filter.as_deref().and_then(free_text::of_filter);
+        let detail = if filter.is_some() { Some(KeyPath::ERASED.to_owned()) } else { row.detail.clone() };
+        let texts: Vec<_> = query.map(|(_, value)| value.to_owned()).into_iter().chain(filter).collect();
+
+        if let Some(KeyMention { service, key, redaction }) = mention(number, row) {
+            return Some(Self { named: Some((service, key)), texts, redaction });
+        }
+        let path = query.map_or_else(|| row.path.clone(), |(start, _)| format!("{start}{}", KeyPath::ERASED));
+        let redaction = AuditRedaction { class: row.class, number, path, detail };
+        (!texts.is_empty()).then_some(Self { named: None, texts, redaction })
+    }
+
+    /// Returns whether `is_erased` accepts the named key, or a word of a text.
+    fn has_key(&self, is_erased: &dyn Fn(Option<&str>, &str) -> bool) -> bool {
+        let names_it = self.named.as_ref().is_some_and(|(service, key)| is_erased(service.as_deref(), key));
+        let mut words = self.texts.iter().flat_map(|text| free_text::words(text));
+        names_it || words.any(|word| is_erased(None, word))
+    }
+}
+
 #[derive(Default)]
 struct AuditSurvey {
     /// The capacity of the audit log bounds this list.
-    mentions: Vec<KeyMention>,
+    candidates: Vec<Candidate>,
     /// The stored names of the services that had an erasure.
     erased_services: BTreeSet<String>,
 }
@@ -40,40 +75,48 @@ struct AuditSurvey {
 /// Redacts the entries that name one of `keys`.
 pub(super) async fn redact_selection(engine: &Engine, keys: &KeySelection) -> Result<(), EngineError> {
     let service = engine.registry().stored_name(&keys.service).to_owned();
-    let mut mentions = survey(engine).await?.mentions;
-    mentions.retain(|mention| {
-        mention.service.as_ref().is_none_or(|named| *named == service) && keys.contains(&keys.service, &mention.key)
-    });
-    redact(engine, mentions).await
+    let is_erased = |named: Option<&str>, key: &str| {
+        named.is_none_or(|named| named == service) && keys.contains(&keys.service, key)
+    };
+    let mut candidates = survey(engine).await?.candidates;
+    candidates.retain(|candidate| candidate.has_key(&is_erased));
+    redact(engine, candidates).await
 }
 
-/// Redacts the keys without state of all services that had an erasure.
+/// Redacts the keys without state of all services that had an erasure. A key or a text without a service counts as a
+/// key of each of them.
 ///
 /// This covers the erasures of handlers and later reads of an erased key, because no table holds the erased keys.
 pub(super) async fn redact_vanished(engine: &Engine) -> Result<(), EngineError> {
     // An erasure moves from this list to the audit log, so this order cannot miss it.
     let unaudited = engine.erasures().unaudited_services().await?;
-    let AuditSurvey { mentions, mut erased_services } = survey(engine).await?;
+    let AuditSurvey { candidates, mut erased_services } = survey(engine).await?;
     erased_services.extend(unaudited);
-    let mut by_object = BTreeMap::<(String, String), Vec<KeyMention>>::new();
-    for mention in mentions {
-        if let Some(service) = mention.service.clone().filter(|service| erased_services.contains(service)) {
-            by_object.entry((service, mention.key.clone())).or_default().push(mention);
+
+    let mut by_key = BTreeMap::<(Option<String>, String), Vec<Candidate>>::new();
+    for mut candidate in candidates {
+        let named = candidate.named.take().or_else(|| Some((None, candidate.texts.pop()?)));
+        if let Some(named) = named {
+            by_key.entry(named).or_default().push(candidate);
         }
     }
+
     let mut vanished = Vec::new();
-    for ((service, key), mentions) in by_object {
-        let state = engine.inspection().state(ObjectId { service, key }).await?;
-        if state.fields.is_empty() && state.collections.is_empty() {
-            vanished.extend(mentions);
+    for ((named, key), candidates) in by_key {
+        for service in erased_services.iter().filter(|erased| named.as_ref().is_none_or(|named| named == *erased)) {
+            let state = engine.inspection().state(ObjectId { service: service.clone(), key: key.clone() }).await?;
+            if state.fields.is_empty() && state.collections.is_empty() {
+                vanished.extend(candidates);
+                break;
+            }
         }
     }
     redact(engine, vanished).await
 }
 
-async fn redact(engine: &Engine, mentions: Vec<KeyMention>) -> Result<(), EngineError> {
-    for batch in mentions.chunks(AUDIT_BATCH_MAX) {
-        let entries = batch.iter().map(|mention| mention.redaction.clone()).collect();
+async fn redact(engine: &Engine, candidates: Vec<Candidate>) -> Result<(), EngineError> {
+    for batch in candidates.chunks(AUDIT_BATCH_MAX) {
+        let entries = batch.iter().map(|candidate| candidate.redaction.clone()).collect();
         engine.access().order(AccessAction::Redact(AuditRedactions { entries })).await?;
     }
     Ok(())
@@ -93,9 +136,11 @@ async fn survey(engine: &Engine) -> Result<AuditSurvey, EngineError> {
             for (number, row) in rows {
                 if row.method == ERASE {
                     survey.erased_services.extend(service_in(&row.path).as_deref().map(stored_name));
-                } else if let Some(mention) = mention(number, &row) {
-                    let service = mention.service.as_deref().map(stored_name);
-                    survey.mentions.push(KeyMention { service, ..mention });
+                } else if let Some(mut candidate) = Candidate::of(number, &row) {
+                    if let Some((Some(service), _)) = &mut candidate.named {
+                        *service = stored_name(service);
+                    }
+                    survey.candidates.push(candidate);
                 }
             }
         }
@@ -107,7 +152,7 @@ async fn survey(engine: &Engine) -> Result<AuditSurvey, EngineError> {
 /// repeats erasures without a node.
 #[doc(hidden)]
 pub fn without_erased_key(row: &AuditRow, is_erased: &dyn Fn(Option<&str>, &str) -> bool) -> Option<AuditRow> {
-    let found = mention(0, row).filter(|found| is_erased(found.service.as_deref(), &found.key))?;
+    let found = Candidate::of(0, row).filter(|found| found.has_key(is_erased))?;
     Some(AuditRow { path: found.redaction.path, detail: found.redaction.detail, ..row.clone() })
 }
 
