@@ -88,6 +88,57 @@ async fn compaction_after_erasure_elsewhere_redacts_the_audit_log() {
     assert!(!audit.contains("/state/ada") && audit.contains("/state/bob"), "{audit}");
 }
 
+/// Puts `text` into the parameters and filters of requests that name no object.
+async fn mention(api: &TestApi, text: &str) {
+    let id = abide_model::id::InvocationId::workflow("Desk", "other");
+    api.send(Method::DELETE, &format!("/limits/calls/holders/{id}?tenant={text}"), "").await;
+    api.send(Method::POST, &format!("/deadletters/Desk/redrive?limit=1&idempotency_key={text}"), "").await;
+    api.send(Method::POST, &format!("/services/Desk/migrate?after={text}"), "").await;
+    for condition in ["key", "key-prefix", "search", "idempotency-key"] {
+        let body = json!({ "filter": format!("{condition}={text}") }).to_string();
+        api.send(Method::POST, "/internal/invocations_batch_operations/kill", &body).await;
+    }
+}
+
+#[tokio::test]
+async fn erasure_removes_its_key_from_parameters_and_filters_in_the_audit_log() {
+    let api = founded().await;
+    for text in ["zoe", "zoey"] {
+        mention(&api, text).await;
+    }
+    api.send(Method::DELETE, "/limits/calls/holders/x?tenant=eu%26west/zoe/7", "").await;
+    assert_eq!(api.send(Method::POST, "/erasures", r#"{"service":"Desk","key":"zoe"}"#).await.0, 200);
+
+    let audit = api.get("/audit").await.to_string();
+    assert!(!audit.replace("zoey", "").contains("zoe"), "{audit}");
+    for kept in ["?tenant=(erased)", "?tenant=zoey", "search=zoey", "redrive?limit=1&idempotency_key=*"] {
+        assert!(audit.contains(kept), "{kept}: {audit}");
+    }
+}
+
+#[tokio::test]
+async fn compaction_after_erasure_elsewhere_redacts_parameters_and_filters() {
+    let api = founded().await;
+    for key in ["zoe", "bob"] {
+        store(&api, key).await;
+        mention(&api, key).await;
+    }
+    api.engine.erasures().start(KeySelection::key("Desk", "zoe")).await.unwrap();
+    assert_eq!(api.send(Method::POST, "/cluster/compact", "").await.0, 200);
+    let audit = api.get("/audit").await.to_string();
+    assert!(!audit.contains("zoe") && audit.contains("?tenant=bob"), "{audit}");
+}
+
+#[test]
+fn restore_redacts_the_parameters_that_earlier_releases_recorded() {
+    let redacted = |path: &str| {
+        let row = abide_model::access::AuditRow { path: path.to_owned(), ..Default::default() };
+        crate::without_erased_key(&row, &|_, key| key == "1").map(|row| row.path)
+    };
+    assert_eq!(redacted("/x?limit=1&idempotency_key=a-1").as_deref(), Some("/x?limit=1&idempotency_key=(erased)"));
+    assert_eq!(redacted("/x?limit=1&idempotency_key=a1"), None);
+}
+
 #[tokio::test]
 async fn ui_erases_only_after_the_key_is_typed_again() {
     let api = founded().await;
