@@ -20,6 +20,7 @@ use super::directory::{HandlerDirectory, PublicHandler};
 use super::error::IngressError;
 use super::path::ResultTarget;
 use super::{query_token, target};
+use crate::shares::Shareholder;
 
 const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
 
@@ -51,6 +52,11 @@ impl IngressCaller {
     /// behind a proxy they would use up the share of the callers with a token.
     pub(super) fn account(&self, address: IpAddr) -> IpAddr {
         if self.is_visitor() { Ipv4Addr::UNSPECIFIED.into() } else { address }
+    }
+
+    /// Like [`Self::account`], for the events of an open response. Each verified caller has a share of its own.
+    pub(super) fn event_account(&self, address: IpAddr) -> Shareholder {
+        Shareholder::new(self.account(address), self.identity())
     }
 
     pub(super) fn is_visitor(&self) -> bool {

@@ -40,7 +40,7 @@ impl IngressState {
             // A refusal of the first answer can still get its own status.
             let first = event(&query.next().await?);
             let rest = stream::unfold(QueryWatcher { client, query }, QueryWatcher::next_write);
-            return Ok(self.respond_live(caller.account(address), stream::iter([first]).chain(rest)));
+            return Ok(self.respond_live(caller.event_account(address), stream::iter([first]).chain(rest)));
         }
         query_token::refuse(head)?;
         let freshness = freshness(head)?;

@@ -28,7 +28,7 @@ use super::answer::BufferedResponse;
 use super::error::IngressError;
 use super::{Ingress, IngressState, query_token};
 use crate::listener::OpenResponse;
-use crate::shares::{Reservation, Shares};
+use crate::shares::{Reservation, Shareholder, Shares};
 
 pub(super) const EVENT_STREAM: &str = "text/event-stream";
 /// A comment, which keeps proxies from closing a silent connection.
@@ -160,9 +160,10 @@ pub(super) fn put_event(out: &mut BytesMut, fields: &str, data: &[u8]) {
 
 /// A client that waits for events.
 pub(super) struct LiveClient {
-    /// See [`IngressCaller::account`].
-    pub(super) account: IpAddr,
+    /// See [`IngressCaller::event_account`].
+    pub(super) account: Shareholder,
     _slot: WatcherSlot,
+    _response: Reservation,
     authenticator: Authenticator,
     registry: Registry,
     credential: LiveCredential,
@@ -197,13 +198,13 @@ impl IngressState {
     /// of [`UNSENT_BYTES_MAX`], and the client then reconnects.
     pub(super) fn respond_live(
         &self,
-        client: IpAddr,
+        client: Shareholder,
         events: impl Stream<Item = Bytes> + Send + 'static,
     ) -> BufferedResponse {
         let unsent = Arc::clone(&self.unsent_events);
         let rejections = Arc::clone(&self.rejections);
         let admitted = events.scan((), move |(), event| {
-            let mut reservation = unsent.reservation(client);
+            let mut reservation = unsent.reservation_of(client);
             let has_room = event.len() <= CHUNK_BYTES_MAX || reservation.grow(event.len());
             if !has_room {
                 rejections.count(Rejection::Watchers);
@@ -214,14 +215,11 @@ impl IngressState {
     }
 
     pub(super) fn watcher_slot(&self, client: IpAddr, caller: &IngressCaller) -> Result<WatcherSlot, IngressError> {
-        let reserve = |slots: &Arc<Shares>| {
-            let mut slot = slots.reservation(client);
-            if slot.grow(1) { Ok(slot) } else { Err(IngressError::TooManyWatchers) }
-        };
+        let holder = Shareholder::new(client, caller.identity());
         let visitors = self.visitors.as_ref().filter(|_| caller.is_visitor());
         Ok(WatcherSlot {
-            _of_visitors: visitors.map(|limits| reserve(&limits.watcher_slots)).transpose()?,
-            _of_node: reserve(&self.watcher_slots)?,
+            _of_visitors: visitors.map(|limits| reserve_one(&limits.watcher_slots, holder)).transpose()?,
+            _of_node: reserve_one(&self.watcher_slots, holder)?,
         })
     }
 
@@ -237,8 +235,9 @@ impl IngressState {
             None => LiveCredential::Bearer(abide_access::bearer(&head.headers).map(str::to_owned)),
         };
         Ok(LiveClient {
-            account: caller.account(client),
+            account: caller.event_account(client),
             _slot: self.watcher_slot(client, caller)?,
+            _response: reserve_one(&self.open_responses, Shareholder::new(client, None))?,
             authenticator: self.authenticator.clone(),
             registry: self.engine.registry().clone(),
             credential,
@@ -248,6 +247,11 @@ impl IngressState {
             last_event: None,
         })
     }
+}
+
+fn reserve_one(slots: &Arc<Shares>, holder: Shareholder) -> Result<Reservation, IngressError> {
+    let mut slot = slots.reservation_of(holder);
+    if slot.grow(1) { Ok(slot) } else { Err(IngressError::TooManyWatchers) }
 }
 
 impl LiveClient {

@@ -220,7 +220,7 @@ impl IngressState {
             let first = events(&batch, cursor);
             let rest = (!batch.is_last).then_some((live, reader));
             return Ok(self.respond_live(
-                caller.account(client),
+                caller.event_account(client),
                 stream::iter([first]).chain(stream::unfold(rest, move |rest| next_events(rest, cursor))),
             ));
         }

@@ -40,8 +40,7 @@ impl IngressState {
             return Err(invalid("`/restate/live` needs the node's own port, or a mounted `Ingress::live`"));
         }
         let address = body.client;
-        let account = routed.caller.account(address);
-        body.client = account;
+        body.client = routed.caller.account(address);
         let entries = list::parse(&self.read_json(routed.head, body).await?)?;
         let client = self.live_client(address, routed.head, &routed.caller)?;
         let subscriber = Arc::new(Subscriber::new(Arc::clone(self), address, routed));
@@ -50,7 +49,7 @@ impl IngressState {
             feeds.push(feed::events(Arc::clone(&subscriber), entry));
         }
         let rest = stream::unfold(Multiplexer { client, feeds }, Multiplexer::next_write);
-        Ok(self.respond_live(account, stream::iter([heartbeat()]).chain(rest)))
+        Ok(self.respond_live(routed.caller.event_account(address), stream::iter([heartbeat()]).chain(rest)))
     }
 }
 
