@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use abide_model::command::{FieldChange, StateEdit};
 use abide_model::id::ObjectId;
 use abide_model::quota::QuotaSubject;
+use axum::extract::ConnectInfo;
 
 use super::*;
 
@@ -249,4 +250,53 @@ async fn edit_by_an_operator_ends_the_subscriptions_that_lose_access() {
     let _pending = site.ingress.node.engine.edit(object, &edit).unwrap();
     let ended = events.by_id(2).await;
     assert!(ended.values().all(|event| event.data["status"] == 403), "{ended:?}");
+}
+
+/// Opens watches from `address` until one is refused.
+async fn watch_until_refused(site: &Site, token: &str, address: [u8; 4]) -> Vec<LiveBody> {
+    let mut open = Vec::new();
+    loop {
+        let request = Request::get("/Board/a/count").header(EVENTS.0, EVENTS.1);
+        let request = request.header("authorization", format!("Bearer {token}"));
+        let request = request.extension(ConnectInfo(SocketAddr::from((address, 1)))).body(String::new()).unwrap();
+        let response = site.ingress.service.clone().live().call(request).await.unwrap();
+        if response.status() != 200 {
+            assert_eq!(response.status(), 429);
+            return open;
+        }
+        open.push(response.into_body());
+    }
+}
+
+#[tokio::test]
+async fn user_with_all_subscriptions_leaves_watchers_for_others_at_the_same_address() {
+    let site = Site::restricted().await;
+    let mut open = Vec::new();
+    for name in ["first", "second", "third"] {
+        let bearer = format!("Bearer {}", site.ingress.token(name, "invoke", json!({})).await);
+        let mut events = site.subscribe(&[("authorization", bearer.as_str())], counts(70)).await;
+        let served = events.by_id(70).await.values().filter(|event| event.name != "error").count();
+        assert!((1..70).contains(&served), "{name}: {served}");
+        open.push(events);
+    }
+}
+
+#[tokio::test]
+async fn users_behind_one_address_leave_it_connections_for_calls() {
+    let site = Site::restricted().await;
+    let mut open = Vec::new();
+    for name in ["first", "second", "third"] {
+        let token = site.ingress.token(name, "invoke", json!({})).await;
+        open.push(watch_until_refused(&site, &token, [127, 0, 0, 1]).await);
+    }
+    // The address may use 75 of the 100 connections.
+    assert_eq!(Vec::from_iter(open.iter().map(Vec::len)), [57, 9, 0]);
+}
+
+#[tokio::test]
+async fn backend_with_one_token_has_a_share_at_each_address() {
+    let site = Site::restricted().await;
+    let first = watch_until_refused(&site, &site.admin, [127, 0, 0, 1]).await;
+    let second = watch_until_refused(&site, &site.admin, [127, 0, 0, 2]).await;
+    assert_eq!((first.len(), second.len()), (57, 14));
 }
