@@ -10,6 +10,11 @@ pub(super) fn customer_of(key: &str) -> &str {
     key.split_once('/').map_or(key, |(customer, _)| customer)
 }
 
+/// A customer has one account. [`owner`] would also accept the keys below it, which an erasure does not cover.
+pub(super) fn account_holder<T>(_state: &T, request: &AccessRequest) -> bool {
+    request.caller() == Some(request.key())
+}
+
 pub(super) fn owner<T>(_state: &T, request: &AccessRequest) -> bool {
     request.caller() == Some(customer_of(request.key()))
 }

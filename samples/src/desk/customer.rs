@@ -11,7 +11,7 @@ use super::ticket::{Opening, Ticket};
 /// Maximum tickets of one customer.
 const TICKETS_MAX: u64 = 100;
 
-#[object(authorize = access::owner)]
+#[object(authorize = access::account_holder)]
 pub struct Customer {
     profile: Option<Profile>,
     /// The profile's address in lower case. An erasure frees it.
