@@ -327,3 +327,10 @@ async fn erasure_during_an_answer_leaves_nothing(world: World) {
     }
     assert_erased(&world, "ada", &key).await;
 }
+
+#[abide::test(world = server().into_world())]
+async fn customer_cannot_register_an_account_below_the_own_key(world: World) {
+    let ada = register(&world, "ada").await;
+    let profile = Profile { name: "Ada".to_owned(), email: "second@example.org".to_owned() };
+    assert_code(ada.object::<Customer>("ada/2").register(profile).await, 403);
+}
