@@ -88,13 +88,15 @@ pub struct NewBuild {
     pub columns: Option<BTreeMap<String, SinkColumns>>,
     /// Identifies the program's file.
     pub fingerprint: Option<u64>,
+    /// Whether the messages of its findings omit stored values.
+    pub hides_values: bool,
 }
 
 impl NewBuild {
     /// Describes a build of which only the bound types are known.
     #[must_use]
     pub fn of(registry: Registry) -> Self {
-        Self { registry, schedules: None, columns: None, fingerprint: None }
+        Self { registry, schedules: None, columns: None, fingerprint: None, hides_values: false }
     }
 }
 

@@ -28,6 +28,8 @@ This report calls the checked build \"new\". If you are about to roll back to it
 `Rollback` is about returning to the running build. Then skip the remedies that delete data, indexes or schedules.
 ";
 
+const HIDDEN_VALUES_HINT: &str = "This report omits stored values. `--show-values` adds them.\n";
+
 /// The output of `--json`.
 #[derive(Serialize)]
 struct JsonReport<'a> {
@@ -89,6 +91,10 @@ pub fn run(build: &NewBuild, flags: &[OsString], out: &mut dyn Write) -> u8 {
         if has_advice {
             print(&OLDER_BUILD_HINT);
         }
+        let has_stored_cause = report.findings.iter().any(|finding| finding.count > 0);
+        if has_stored_cause && !flags.shows_values {
+            print(&HIDDEN_VALUES_HINT);
+        }
         print(&report);
     }
     if safe { EXIT_SAFE } else { EXIT_FINDINGS }
@@ -98,9 +104,11 @@ pub fn run(build: &NewBuild, flags: &[OsString], out: &mut dyn Write) -> u8 {
 fn check(build: &NewBuild, flags: &CheckFlags) -> Result<(CheckReport, Option<Time>), CheckError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(|error| CheckError::Source(format!("cannot start threads: {error}")))?;
+    // The output often ends up in the logs of CI, which more people can read than the state.
+    let build = NewBuild { hides_values: !flags.shows_values, ..build.clone() };
     let read = |source: &dyn CheckSource| {
         let bar = ProgressBar::new();
-        check_source(build, source, &|progress| bar.show(progress))
+        check_source(&build, source, &|progress| bar.show(progress))
     };
     if flags.is_url() {
         return Ok((read(&ClusterSource::open(flags, runtime.handle())?)?, None));

@@ -156,6 +156,7 @@ pub mod __private {
     pub use crate::macro_support;
     pub use crate::outline;
     pub use crate::random_defaults::random_state_paths;
+    pub use crate::redact::hiding_values;
     pub use crate::released::{check_edit, encode_entry_key};
     pub use crate::remote_turn::{RemoteFailure, TurnResponse};
     pub use crate::state::baseline::Baseline;

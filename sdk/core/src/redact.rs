@@ -1,5 +1,7 @@
 //! Keeps values out of the messages of failures, because the role `view` can read and search those.
 
+use std::cell::Cell;
+
 use abide_model::protocol::{Failure, Metadata, VALUES_METADATA};
 
 use crate::outline::is_checking;
@@ -10,7 +12,29 @@ const QUOTING_ERRORS: [&str; 3] = ["invalid type: ", "invalid value: ", "unknown
 const RECEIVED_ERRORS: [&str; 3] =
     ["the value does not fit its type: ", "the result is not a `", "the result of part "];
 
-/// Keeps the kind of the value, the expected type and the position. A check before a deploy also keeps the value.
+thread_local! {
+    /// Whether this thread is inside [`hiding_values`].
+    static HIDES_VALUES: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs a part of a check before a deploy, whose messages then quote no stored values. `work` must not panic.
+pub fn hiding_values<T>(work: impl FnOnce() -> T) -> T {
+    let before = HIDES_VALUES.replace(true);
+    let result = work();
+    HIDES_VALUES.set(before);
+    result
+}
+
+pub(crate) fn hides_values() -> bool {
+    HIDES_VALUES.get()
+}
+
+/// Returns whether this thread runs a check before a deploy that shows values.
+pub(crate) fn quotes_values() -> bool {
+    is_checking() && !hides_values()
+}
+
+/// Keeps the kind of the value, the expected type and the position. See [`quotes_values`] for the exception.
 pub(crate) fn without_value(error: &str) -> String {
     let redacted = || {
         let start = QUOTING_ERRORS.iter().filter_map(|text| error.find(text)).min()?;
@@ -19,7 +43,12 @@ pub(crate) fn without_value(error: &str) -> String {
         let quote = start + error[start..end].find(['`', '"'])?;
         Some(format!("{}{}", error[..quote].trim_end(), &error[end..]))
     };
-    redacted().filter(|_| !is_checking()).unwrap_or_else(|| error.to_owned())
+    redacted().filter(|_| !quotes_values()).unwrap_or_else(|| error.to_owned())
+}
+
+/// Prepares a decoding error for the report of a check. It keeps its value outside of [`hiding_values`].
+pub(crate) fn for_report(error: String) -> String {
+    if hides_values() { without_value(&error) } else { error }
 }
 
 /// Redacts a decoding error that a flow returns. The flow receives the whole text, because its journal may depend on it.
@@ -29,9 +58,9 @@ pub(crate) fn returned_error(message: &mut String) {
     }
 }
 
-/// Adds a sentence that quotes values to the metadata. A check before a deploy adds it to the message instead.
+/// Adds a sentence that quotes values to the metadata. A check that shows values adds it to the message instead.
 pub(crate) fn with_values(mut failure: Failure, values: String) -> Failure {
-    if is_checking() {
+    if quotes_values() {
         failure.message = format!("{} Details: {values}", failure.message);
     } else {
         failure.metadata.push(Metadata { key: VALUES_METADATA.to_owned(), value: values });

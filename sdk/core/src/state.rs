@@ -40,7 +40,7 @@ pub(crate) mod writer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::redact::without_value;
+use crate::redact::{hides_values, without_value};
 use crate::service::Fields;
 
 /// The bounds on an object's struct: it converts to and from stored fields, and has a default value.
@@ -75,6 +75,9 @@ impl StateError {
     #[doc(hidden)]
     #[must_use]
     pub fn with_value(&self) -> String {
+        if hides_values() {
+            return self.to_string();
+        }
         let found = self.found.as_ref().map(|found| format!("; found `{found}`")).unwrap_or_default();
         format!("state of `{}`{}: {}{found}", self.object, in_field(&self.field), self.reason)
     }

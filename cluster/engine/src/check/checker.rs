@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use abide_sdk::__private::hiding_values;
+
 use super::FindingKind::{Migrated, Needed, Removed, Unknown, Unneeded};
 use super::code::{BuildCode, RunningBuild};
 use super::export::WorkKind;
@@ -11,6 +13,10 @@ use super::rollback::Risk;
 use super::tally::Tally;
 use super::{CheckError, CheckReport, ExportIndex, ExportPage, NewBuild, Rollback};
 use super::{interfaces, leftovers, rollback, state, work};
+
+const RUN_ONE_BUILD: &str = "on this cluster, old code can meet state that the new build has written, and `unknown` \
+    risks do not fail the check. To switch each partition only once, give all nodes the same file, unpin the leaders, \
+    and run `abide cluster config set partition_builds one`";
 
 pub(super) struct Checker<'a> {
     build: &'a NewBuild,
@@ -52,6 +58,14 @@ impl<'a> Checker<'a> {
     }
 
     fn check_items(&self, page: ExportPage, tally: &mut Tally) {
+        if self.build.hides_values {
+            hiding_values(|| self.check_each(page, tally));
+        } else {
+            self.check_each(page, tally);
+        }
+    }
+
+    fn check_each(&self, page: ExportPage, tally: &mut Tally) {
         let registry = &self.build.registry;
         // A bound type takes precedence over a deployed service of the same name.
         let is_native = |service: &str| !self.index.deployed.contains(service) || registry.get(service).is_some();
@@ -104,13 +118,19 @@ impl<'a> Checker<'a> {
             let of_overlap = risks.iter().filter(|risk| risk.fails_rolling_deploy(self.index.switches_once));
             findings.extend(of_overlap.map(|risk| risk.finding.clone()));
         }
+
+        // Snapshots describe neither the running code nor the cluster.
+        let can_fail_back =
+            self.running.code.is_some() && self.index.has_rolling_deploys() && !self.index.switches_once;
+        let advice = (can_fail_back && risks.iter().any(Risk::depends_on_failback)).then(|| RUN_ONE_BUILD.to_owned());
+
         findings.sort_by(|one, other| one.service.cmp(&other.service));
         let mut risks: Vec<_> = risks.into_iter().map(|risk| risk.finding).collect();
         risks.sort_by(|one, other| one.service.cmp(&other.service));
         leftovers::add_notes(self.running.code, new, &findings, &mut notes);
         notes.extend(self.indexes.notes(&stored_indexes));
         notes.sort_by(|one, other| one.service.cmp(&other.service));
-        CheckReport { findings, notes, rollback: Rollback::new(risks), read }
+        CheckReport { findings, notes, rollback: Rollback::new(risks), advice, read }
     }
 }
 

@@ -56,6 +56,9 @@ pub(super) fn check(build: &NewBuild, running: RunningBuild<'_>, work: ExportedW
         WorkKind::Letter | WorkKind::RefusedLetter => ("dead letter", &mut read.dead_letters),
     };
     *count += 1;
+    if is_rejected_record(&work) {
+        return;
+    }
     let item = Item { unit, name: &work.name };
     let place = Place { service: &work.target.service, subject: &work.target.handler };
     if let Some(declared) = &build.schedules {
@@ -76,6 +79,13 @@ pub(super) fn check(build: &NewBuild, running: RunningBuild<'_>, work: ExportedW
             tally.add(kind, place, item, &message, &remedy);
         }
     }
+}
+
+/// Returns whether `work` is the dead letter of a Kafka record that never became an invocation. No build can redrive
+/// it. Only such a letter is exclusive without a key.
+fn is_rejected_record(work: &ExportedWork) -> bool {
+    let is_letter = matches!(work.kind(), WorkKind::Letter | WorkKind::RefusedLetter);
+    is_letter && work.target.access() == Access::Exclusive && work.target.key.is_none()
 }
 
 fn later_parts(work: &ExportedWork) -> Vec<ExportedWork> {

@@ -13,6 +13,7 @@ Options:
   --json              print the report as JSON
   --accept ID         treat this finding or risk as a note, for example `hidden:Cart.coupon`; may be repeated
   --require-rollback  also fail unless a rollback is safe
+  --show-values       quote the stored values that cause findings; they may be personal data, so avoid it in CI
   --token TOKEN       a token or JWT with the role `read`; prefer ABIDE_TOKEN, because other users can read flags
   --token-file FILE   a file with the token; the variable is ABIDE_TOKEN_FILE
   --ca FILE           the certificate authorities to trust instead of the system's; the variable is ABIDE_CA
@@ -42,6 +43,7 @@ pub(super) struct CheckFlags {
     pub(super) is_json: bool,
     pub(super) accepted: Vec<String>,
     pub(super) requires_rollback: bool,
+    pub(super) shows_values: bool,
     pub(super) token: Option<String>,
     pub(super) ca: Option<PathBuf>,
     pub(super) cluster: Option<String>,
@@ -65,6 +67,7 @@ impl CheckFlags {
                 "--json" if given.is_none() => flags.is_json = true,
                 "--accept" => flags.accepted.push(value()?),
                 "--require-rollback" if given.is_none() => flags.requires_rollback = true,
+                "--show-values" if given.is_none() => flags.shows_values = true,
                 "--token" => flags.token = Some(value()?),
                 "--token-file" => token_file = Some(value()?),
                 "--ca" => flags.ca = Some(value()?.into()),

@@ -10,6 +10,7 @@ use super::key;
 use crate::json::losses::{Loss, LossKind, recode_losses};
 use crate::json::{Recode, ignored_members};
 use crate::random_defaults::TwoDecodings;
+use crate::redact::for_report;
 use crate::service::{Executable, Fields, StateError};
 use crate::state::capture::capture;
 
@@ -120,12 +121,13 @@ pub(super) fn check_key<K: Serialize + DeserializeOwned>(stored: &[u8]) -> Entry
     match key::decode_as::<K>(stored) {
         Ok(decoded) if key::encode(&decoded).is_ok_and(|encoded| encoded == stored) => EntryFit::Fits,
         Ok(_) => EntryFit::ChangedKey,
-        Err(reason) => EntryFit::UnreadableKey(reason),
+        Err(reason) => EntryFit::UnreadableKey(for_report(reason)),
     }
 }
 
 fn check_value<V: DeserializeOwned>(value: &[u8], recode: Option<Recode>) -> EntryLosses {
-    crate::state::nan::from_slice::<V>(value).map_err(|error| EntryFit::UnreadableValue(error.to_string()))?;
+    let decoded = crate::state::nan::from_slice::<V>(value);
+    decoded.map_err(|error| EntryFit::UnreadableValue(for_report(error.to_string())))?;
     Ok(recode.map_or_else(|| ignored_members::<V>(value), |recode| recode_losses(value, &recode)))
 }
 

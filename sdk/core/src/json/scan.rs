@@ -382,7 +382,7 @@ impl ser::SerializeMap for Container<'_> {
         }
         key.serialize(self.scan.enter::<K>())?;
         // The role `view` reads the path, so only a check before a deploy quotes the key.
-        let quoted = || crate::outline::is_checking().then(|| serde_json::to_string(key).unwrap_or_default());
+        let quoted = || crate::redact::quotes_values().then(|| serde_json::to_string(key).unwrap_or_default());
         self.scan.nested(value, || format!("[{}]", quoted().as_deref().unwrap_or("…")))
     }
 

@@ -56,7 +56,7 @@ pub fn first_undecoded<T>(work: impl FnOnce() -> T) -> (T, Option<String>) {
 pub(crate) fn undecoded(error: &serde_json::Error) -> String {
     let reason = error.to_string();
     UNDECODED.with_borrow_mut(|first| {
-        first.get_or_insert_with(|| reason.clone());
+        first.get_or_insert_with(|| crate::redact::for_report(reason.clone()));
     });
     reason
 }
