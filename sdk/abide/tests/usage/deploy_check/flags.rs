@@ -244,6 +244,106 @@ fn cluster_with_different_programs_has_an_unknown_risk() {
     }
 }
 
+#[test]
+fn dead_letter_of_a_record_without_a_key_is_no_finding() {
+    const INDEX: &str = r#"{"partitions":1,"nodes":1,"deployed":[],"code":null}"#;
+    // A page with a dead letter (kind 4) for `Meter/set`, whose target is exclusive and has no key.
+    const PAGE: &[u8] = b"\x1a\x12\x08\x04\x1a\x0e\x0a\x05Meter\x12\x03set\x20\x01\x78\x01";
+    let runtime = Runtime::new().unwrap();
+    let export = Router::new().route("/export", get(async || INDEX)).route("/export/0", get(async || PAGE));
+    let (code, report) = check_json::<old::Meter>(&serve_mock(&runtime, export), &[]);
+    assert_eq!((code, &report["findings"]), (0, &json!([])), "{report}");
+    assert_ne!(report["read"]["dead_letters"], 0);
+}
+
+mod texts {
+    use super::*;
+
+    #[object]
+    pub(super) struct Patient {
+        name: String,
+        visits: abide::Log<String>,
+    }
+
+    #[handlers]
+    impl Patient {
+        pub(super) fn set(&mut self, _cx: &mut Turn, text: String) {
+            self.visits.push(text.clone());
+            self.name = text;
+        }
+
+        pub(super) async fn read(&self, cx: &mut Flow) -> Result<(), Terminal> {
+            cx.run("read", || async { Ok("private result".to_owned()) }).await?;
+            cx.signal("go").await
+        }
+
+        pub(super) async fn tell(&self, cx: &mut Flow) -> Result<(), Terminal> {
+            cx.object::<Self>("other").set("private message".to_owned()).send();
+            cx.signal("go").await
+        }
+    }
+}
+
+mod numbers {
+    use super::*;
+
+    #[object]
+    pub(super) struct Patient {
+        name: u64,
+        visits: abide::Log<u64>,
+    }
+
+    #[handlers]
+    impl Patient {
+        fn set(&mut self, _cx: &mut Turn, _number: u64) {}
+
+        async fn read(&self, cx: &mut Flow) -> Result<(), Terminal> {
+            cx.run("read", || async { Ok(1_u64) }).await?;
+            cx.signal("go").await
+        }
+
+        async fn tell(&self, cx: &mut Flow) -> Result<(), Terminal> {
+            cx.object::<Self>("other").set(1).send();
+            cx.signal("go").await
+        }
+    }
+}
+
+#[test]
+fn report_quotes_stored_values_only_on_request() {
+    let runtime = Runtime::new().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::builder().bind::<texts::Patient>().config(config(folder.path()));
+    let node = runtime.block_on(server.start()).unwrap();
+    runtime.block_on(async {
+        let patient = |key| node.client().object::<texts::Patient>(key);
+        patient("a").set("private state".to_owned()).await.unwrap();
+        patient("b").set("private argument".to_owned()).send_after(Duration::from_secs(3_600)).await.unwrap();
+        patient("c").read().send().await.unwrap();
+        patient("d").tell().send().await.unwrap();
+    });
+    let url = node.admin_url();
+    let expected = ["unreadable:Patient.name", "unreadable:Patient.visits", "stuck:Patient.set"];
+    let expected = [&expected[..], &["stuck:Patient.read", "stuck:Patient.tell"]].concat();
+
+    // The flows cause their findings once they have journaled their first commands.
+    let mut reports = (0..6_000).map(|_| {
+        std::thread::sleep(Duration::from_millis(10));
+        check::<numbers::Patient>(&["--check", &url]).1
+    });
+    let text = reports.find(|text| expected.iter().all(|id| text.contains(id))).unwrap();
+    let json = check_json::<numbers::Patient>(&url, &[]).1.to_string();
+    for report in [text, json] {
+        assert!(!report.contains("private") && report.contains("invalid type: string, expected u64"), "{report}");
+    }
+
+    let (_, shown) = check::<numbers::Patient>(&["--check", &url, "--show-values"]);
+    for value in ["private state", "private argument", "private result", "private message"] {
+        assert!(shown.contains(value), "{value}: {shown}");
+    }
+    runtime.block_on(node.stop());
+}
+
 #[cfg(feature = "postgres")]
 #[test]
 fn postgres_column_that_changes_its_type_or_view_fails_the_check() {
