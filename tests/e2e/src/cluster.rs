@@ -675,6 +675,11 @@ impl Node {
         self.starts += 1;
     }
 
+    /// Sends SIGTERM without waiting for the exit.
+    pub fn terminate(&self) {
+        self.process.as_ref().expect("it runs").terminate();
+    }
+
     /// Returns the process id if the node is running.
     #[must_use]
     pub fn process(&self) -> Option<u32> {
