@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::Time;
+use crate::{Rollout, Time, is_default};
 
 /// The state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -30,6 +30,8 @@ pub struct Cluster {
     pub problems: Vec<Problem>,
     /// The state of the backups. Older nodes leave it out.
     pub backups: Option<Backups>,
+    /// The deploy or restart that is in progress, if any.
+    pub rollout: Option<Rollout>,
 }
 
 /// The state of the backups.
@@ -180,6 +182,9 @@ pub struct Node {
     pub silent_ms: Option<u64>,
     /// Whether it is stopping.
     pub stopping: bool,
+    /// Whether it is not alive because it has just stopped gracefully.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub just_stopped: bool,
     /// The disk's sync latency, if it is too high for a leader.
     pub slow_disk_ms: Option<u64>,
     /// The free space on the file system of the data folder.
@@ -198,7 +203,7 @@ pub struct Node {
     pub build: Option<String>,
     /// The feature level of that build.
     pub features: Option<u32>,
-    /// Its setting `upgrade.hold_level`, unless that is 0.
+    /// Its setting `upgrade.hold_level`, or the level to which an operator has lifted it. Null if it holds none.
     pub held_level: Option<u32>,
     /// Identifies its program and release. Null on a node without handlers of its own.
     pub fingerprint: Option<String>,

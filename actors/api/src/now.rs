@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Status, Time, Why, is_default};
+use crate::{Rollout, Status, Time, Why, is_default};
 pub use problem::{ProblemKind, ProblemRow};
 
 /// The problems that need an operator, and the counts of unfinished invocations.
@@ -34,6 +34,9 @@ pub struct Now {
     /// Mailboxes that are at least half full, the longest first; at most 20.
     #[serde(default, skip_serializing_if = "is_default")]
     pub mailboxes: Vec<CrowdedMailbox>,
+    /// The deploy or restart that is in progress, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<Rollout>,
 }
 
 /// The mailbox of an object that is at least half full.

@@ -11,9 +11,9 @@ use crate::{
     KafkaCluster, KafkaClusterBody, KafkaClusterChange, KafkaClusters, KafkaSubscription, KafkaSubscriptions, Keys,
     LetterDetails, Letters, LimitReport, LimitUsages, Migrated, NodeBody, NodeDetails, Nodes, Now, Partition,
     PartitionMoved, Partitions, PauseBody, PermitsReleased, PortionStaged, PreviewBody, ProjectionList, QueryBody,
-    Quota, QuotaBody, Quotas, Recording, Redriven, Renewed, RestartBody, RestorePortion, ResumeBody, Resumed, Rule,
-    RuleBody, RuleRemoval, Rules, ScheduleBody, ScheduleDetails, Schedules, SearchResults, SeekBody, Service,
-    ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State,
+    Quota, QuotaBody, Quotas, RaisedLevel, Recording, Redriven, Renewed, RestartBody, RestorePortion, ResumeBody,
+    Resumed, Rule, RuleBody, RuleRemoval, Rules, ScheduleBody, ScheduleDetails, Schedules, SearchResults, SeekBody,
+    Service, ServiceChange, Services, Setting, SettingBody, Settings, SnapshotBody, Snapshots, SnapshotsMade, State,
     StateChange, StateDigest, StatePreviews, StateReplacement, StateRestore, SubscriptionBody, TokenBody, TokenDetails,
     Tokens, Transfers, Verified, VerifyBody, Version, Whoami,
 };
@@ -473,6 +473,14 @@ pub const ROUTES: &[Route] = &[
     post("/cluster/leaders/balance", Admin, "Balance leaders across the nodes now")
         .audits(CLUSTER)
         .answers(of::<Transfers>),
+    post(
+        "/cluster/features/raise",
+        Admin,
+        "Lift `upgrade.hold_level` on all nodes, which ends the chance to roll back",
+    )
+    .audits(CLUSTER)
+    .statuses(&[(200, "The level has risen"), (202, "The level is still rising; repeat the request")])
+    .answers(of::<RaisedLevel>),
     get("/cluster/settings", View, "List cluster settings").unredacted().answers(of::<Settings>),
     get("/cluster/settings/{name}", View, "Get a cluster setting").unredacted().answers(of::<Setting>),
     put("/cluster/settings/{name}", Admin, "Change a cluster setting")

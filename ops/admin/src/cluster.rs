@@ -5,6 +5,7 @@
 
 mod backups;
 mod control;
+mod features;
 mod hashes;
 mod leaders;
 mod nodes;
@@ -13,6 +14,7 @@ pub(super) mod problems;
 mod quotas;
 mod remove;
 mod render;
+pub(super) mod rollout;
 mod settings;
 mod text;
 mod view;
@@ -35,6 +37,7 @@ pub(super) fn router<H: ClusterControl>(control: H) -> Router {
         .merge(nodes::routes())
         .merge(remove::routes())
         .merge(leaders::routes())
+        .merge(features::routes())
         .merge(settings::routes())
         .merge(quotas::routes())
         .merge(hashes::routes())
@@ -53,6 +56,7 @@ async fn all<H: ClusterControl>(State(control): State<H>) -> Response {
         partitions: render::partitions(&view),
         backups: Some(backups::summary(&view)),
         problems: problems::find(&view),
+        rollout: rollout::find(&view),
     })
 }
 

@@ -126,6 +126,11 @@ impl HttpClient {
         Ok(Self { timeout: None, ..self.clone() })
     }
 
+    /// Returns a copy of this client with another timeout.
+    pub(crate) fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { timeout: Some(timeout), ..self.clone() }
+    }
+
     /// The address that answered last.
     pub(crate) fn base(&self) -> &str {
         &self.nodes[self.current.get().unwrap_or_default()].base

@@ -4,9 +4,11 @@ pub(crate) mod certs;
 mod config;
 mod hashes;
 mod leaders;
+mod level;
 mod nodes;
 mod partitions;
 mod status;
+mod wait;
 
 use abide_api::{Cluster, Nodes, Partitions};
 use clap::Subcommand;
@@ -25,6 +27,13 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         watch: WatchArgs,
     },
+    /// Wait until a release runs on all nodes and leads all partitions.
+    ///
+    /// The command keeps waiting while the node that it queries restarts. After the timeout, it exits with 4, or with 5
+    /// if no node is reachable.
+    Wait(wait::ReleaseArgs),
+    /// Lift `upgrade.hold_level` on all nodes without restarts. This ends the chance to roll back an upgrade of Abide.
+    RaiseLevel,
     /// List, drain, remove and replace nodes.
     #[command(args_conflicts_with_subcommands = true)]
     Nodes {
@@ -71,6 +80,8 @@ pub(crate) fn run(context: &CliContext, command: ClusterCommand) -> Result<(), C
             let render = |cluster: &Cluster, style: &Style| status::render(cluster, context.admin.base(), style);
             context.show(&Path::of(["cluster"]), watch.watch, render)
         }
+        ClusterCommand::Wait(args) => wait::run(context, &args),
+        ClusterCommand::RaiseLevel => level::raise(context),
         ClusterCommand::Nodes { watch, command: None } => {
             let path = Path::of(["cluster", "nodes"]);
             context.show(&path, watch.watch, |all: &Nodes, style| nodes::list(&all.nodes, style))

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use abide_api::{Now, ProblemKind, ProblemRow, Severity, Status, Trouble, TroubleKind, Version, span};
+use abide_api::{Now, ProblemKind, ProblemRow, Rollout, Severity, Status, Trouble, TroubleKind, Version, span};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use ureq::http::Method;
@@ -113,11 +113,13 @@ fn render(report: &StatusReport, style: &Style) -> String {
         (true, false) => ("healthy", Tone::Good),
     };
     let mut out = format!("{} is {}\n", clean(&report.address), style.paint(tone, word));
+    let (rollout_label, rollout) = now.and_then(|now| now.rollout.as_ref()).map(rollout).unzip();
     let facts = [
         ("version", Some(clean(&report.version))),
         ("ingress", Some(clean(&report.ingress))),
         ("services", report.services.map(|services| services.to_string())),
         ("invocations", report.invocations.as_ref().map(|counts| unfinished(counts, is_complete, style))),
+        (rollout_label.unwrap_or_default(), rollout.as_deref().map(clean)),
     ];
     out += &table::facts(13, facts);
     match now {
@@ -126,6 +128,12 @@ fn render(report: &StatusReport, style: &Style) -> String {
         _ => {}
     }
     out
+}
+
+/// Returns the label and the text of the line about a rollout.
+pub(crate) fn rollout(rollout: &Rollout) -> (&'static str, String) {
+    let label = if rollout.is_deploy() { "deploy" } else { "restart" };
+    (label, format!("in progress: {}", rollout.sentence()))
 }
 
 /// `12 running, 1 paused`.

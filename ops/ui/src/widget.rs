@@ -5,6 +5,7 @@ pub(crate) mod chart;
 pub(crate) mod holds;
 pub(crate) mod icon;
 pub(crate) mod millis;
+pub(crate) mod rollout;
 pub(crate) mod transaction;
 pub(crate) mod value;
 

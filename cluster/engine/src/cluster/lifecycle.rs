@@ -18,6 +18,9 @@ pub(super) struct Lifecycle {
     awaits_steps: AtomicBool,
     /// 0 if the node holds no level.
     held_level: AtomicU32,
+    /// The level to which an operator has lifted all holds, or 0. Status reports spread it, because the held level has
+    /// no replicated rule that could store it.
+    lifted_level: AtomicU32,
 }
 
 impl NodeStatus {
@@ -34,8 +37,13 @@ impl Cluster {
         self.0.lifecycle.restarted_at.get_or_init(Instant::now);
     }
 
+    /// Returns the age of this process, unless it is the first on its data folder.
+    pub(crate) fn since_restart(&self) -> Option<Duration> {
+        self.0.lifecycle.restarted_at.get().map(Instant::elapsed)
+    }
+
     pub(crate) fn has_just_restarted(&self) -> bool {
-        self.0.lifecycle.restarted_at.get().is_some_and(|at| at.elapsed() < ROLLOUT_TIME)
+        self.since_restart().is_some_and(|age| age < ROLLOUT_TIME)
     }
 
     /// Keeps the cluster's feature level from rising above `level`. 0 holds none.
@@ -43,8 +51,24 @@ impl Cluster {
         self.0.lifecycle.held_level.store(level, Ordering::Relaxed);
     }
 
+    /// Lets the feature level rise to `level` in spite of any node's hold. The hold still applies to later levels.
+    pub fn lift_holds(&self, level: u32) {
+        let before = self.0.lifecycle.lifted_level.fetch_max(level, Ordering::Relaxed);
+        if before < level {
+            self.changed();
+        }
+    }
+
+    pub(crate) fn lifted_level(&self) -> u32 {
+        self.0.lifecycle.lifted_level.load(Ordering::Relaxed)
+    }
+
+    /// Returns the highest feature level that this node allows, or 0 if it holds none.
     pub(crate) fn held_level(&self) -> u32 {
-        self.0.lifecycle.held_level.load(Ordering::Relaxed)
+        match self.0.lifecycle.held_level.load(Ordering::Relaxed) {
+            0 => 0,
+            held => held.max(self.lifted_level()),
+        }
     }
 
     pub(crate) fn set_awaits_steps(&self, awaits_steps: bool) {

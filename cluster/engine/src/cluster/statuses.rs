@@ -68,6 +68,7 @@ impl LastStatus {
 impl Cluster {
     pub fn record_status(&self, node: NodeId, status: NodeStatus) {
         self.0.access.note_report(status.tokens_required_version);
+        self.lift_holds(status.lifted_level);
         self.locate_from(Some(node), &status.addresses);
         let connected = !self.all_unreached().contains_key(&node);
         for replica in &status.replicas {

@@ -196,6 +196,8 @@ impl Peers {
             access_rules: self.cluster.own_names().access_rules(),
             handlers_build: self.build,
             held_level: self.cluster.held_level(),
+            lifted_level: self.cluster.lifted_level(),
+            since_restart_ms: self.cluster.since_restart().map(Millis::of),
             awaits_steps: self.cluster.awaits_steps(),
             has_just_restarted: self.cluster.has_just_restarted(),
             links: Some(self.cluster.review_links()),

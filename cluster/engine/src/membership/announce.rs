@@ -12,7 +12,7 @@ use abide_model::id::NodeId;
 use abide_peer::{NotSent, Peers, Refusal, RequestError};
 use futures_util::future::join_all;
 
-use super::fitness::{too_old, until_too_old};
+use super::fitness::{too_old, until, until_too_old};
 use super::join::{JoinError, PAUSE, meta, resolve};
 use super::wildcard;
 use crate::cluster::Cluster;
@@ -69,9 +69,19 @@ pub async fn announce(engine: Engine, peers: Peers, join: Vec<String>, node: Nod
         tracing::warn!("{problem}");
     }
     let refused = async move {
-        tokio::select! {
-            refused = announce_offer(&engine, node, info) => refused,
-            () = announce_to_peers(&engine, &peers, &join, &own) => None,
+        let cluster = engine.cluster();
+        loop {
+            let held = cluster.held_level();
+            let refused = tokio::select! {
+                refused = announce_offer(&engine, node, info.clone()) => refused,
+                () = announce_to_peers(&engine, &peers, &join, &own) => None,
+            };
+            if refused.is_some() || held == 0 {
+                return refused;
+            }
+
+            // The node's row has the held level, so it needs another announcement once an operator lifts the hold.
+            until(cluster, || (cluster.held_level() != held).then_some(())).await;
         }
     };
     tokio::select! {

@@ -56,7 +56,8 @@ pub async fn until_second_cluster(cluster: &Cluster) -> String {
     )
 }
 
-async fn until<T>(cluster: &Cluster, find: impl Fn() -> Option<T>) -> T {
+/// Waits until `find` returns a value. It runs after each change of `cluster`.
+pub(super) async fn until<T>(cluster: &Cluster, find: impl Fn() -> Option<T>) -> T {
     let mut changes = cluster.changes();
     loop {
         if let Some(found) = find() {

@@ -13,6 +13,7 @@ use abide_placement::{GroupSeen, PlanLimits};
 
 use super::hashes::compare;
 use super::render::lag;
+use super::rollout;
 use super::text::{named, short, span};
 use super::view::ClusterView;
 use abide_engine::clock;
@@ -59,6 +60,11 @@ pub(super) fn find(view: &ClusterView) -> Vec<Problem> {
         return vec![Problem::new(Severity::Bad, vec![view.own_node.to_string()], text)];
     }
     let mut found = Vec::from_iter(claimed(view));
+    if view.awaits_first_reports() {
+        let text = format!("{} has just restarted, and waits for the reports of the other nodes", view.own_node);
+        found.push(Problem::new(Severity::Note, vec![view.own_node.to_string()], text));
+        return found;
+    }
     for node in view.wanted.nodes.keys() {
         found.extend(of_node(view, *node));
         found.extend(wrong_clock(view, *node));
@@ -70,6 +76,8 @@ pub(super) fn find(view: &ClusterView) -> Vec<Problem> {
     found.extend(few_nodes(view));
     found.extend(essential_zones(view));
     found.extend(builds(view));
+    found.extend(rollout::idle_nodes(view));
+    found.extend(rollout::mixed_builds(view));
     found.extend(access_rules(view));
     found.extend(super::backups::problems(view));
     found.extend(of_partitions(view));
@@ -134,6 +142,11 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
     let is_new = clock::wall().0.abs_diff(view.wanted.nodes[&node].joined_at) < JOIN_MS;
     if is_new && !view.is_alive(node) && view.silent(node).is_none() {
         return Some(Problem::new(Severity::Note, about, format!("{node} is joining")));
+    }
+    if view.has_just_stopped(node) && witness(view, node).is_none() && !is_needed_for_quorum(view, node) {
+        let stopped = Problem::new(Severity::Note, about, format!("{node} has just stopped gracefully"));
+        let has_left = state == NodeState::Draining && view.is_empty(node);
+        return Some(if has_left { stopped.with_action("it is empty: remove it") } else { stopped });
     }
     if !view.is_alive(node) {
         let since = view.silent(node).map_or_else(String::new, |silent| format!(" for {}", span(silent)));
@@ -389,10 +402,12 @@ fn of_partition(view: &ClusterView, partition: PartitionId) -> Vec<(Severity, St
         let votes = group.voters.len();
         let left = group.voters.len() - away.len();
         let text = format!("{left} of {votes} voters are reachable");
+        let is_planned = away.iter().all(|voter| view.has_just_stopped(voter.node));
+        let severity = if is_planned { Severity::Note } else { Severity::Warning };
         found.push(match left.cmp(&(votes / 2 + 1)) {
             Ordering::Less => (Severity::Bad, format!("{text}, which is no quorum")),
-            Ordering::Equal => (Severity::Warning, format!("{text}; another failure stops requests")),
-            Ordering::Greater => (Severity::Warning, text),
+            Ordering::Equal => (severity, format!("{text}; another failure stops requests")),
+            Ordering::Greater => (severity, text),
         });
     }
     for replica in group.members().filter(|replica| view.is_alive(replica.node)) {
@@ -409,8 +424,10 @@ fn of_partition(view: &ClusterView, partition: PartitionId) -> Vec<(Severity, St
             );
             found.push((Severity::Warning, text));
         } else if behind > PlanLimits::default().caught_up_entries {
-            // Each new replica begins as a learner that lags.
-            let severity = if group.voters.contains(&replica) { Severity::Warning } else { Severity::Note };
+            // Each new replica begins as a learner that lags, and each restarted one must catch up.
+            let has_restarted = view.reports.get(&replica.node).is_some_and(|report| report.status.has_just_restarted);
+            let is_expected = has_restarted || !group.voters.contains(&replica);
+            let severity = if is_expected { Severity::Note } else { Severity::Warning };
             found.push((severity, format!("{replica} is {behind} entries behind")));
         }
     }

@@ -42,6 +42,7 @@ pub(super) fn node(view: &ClusterView, node: NodeId) -> Node {
         alive,
         silent_ms: if alive { None } else { view.silent(node).map(Millis::of) },
         stopping: view.is_stopping(node),
+        just_stopped: view.has_just_stopped(node),
         slow_disk_ms: view.disk_delay_ms(node),
         disk_free_bytes: measured.map(|status| status.disk_free),
         disk_total_bytes: measured.map(|status| status.disk_total),

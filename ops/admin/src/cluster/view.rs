@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
-use abide_model::setting::REPLICATION_FACTOR;
+use abide_model::setting::{REPLACE_AFTER, REPLICATION_FACTOR};
 use abide_model::table::{NodeRow, NodeState, PlacementRow};
 use abide_peer::Bound;
 use abide_placement::{GroupSeen, Liveness, PlanLimits, Seen, TOLERANT_VOTERS_MIN, Wanted};
@@ -17,6 +17,11 @@ use abide_engine::clock;
 use abide_engine::cluster::wire::ReplicaStatus;
 use abide_engine::cluster::{Availability, Claim, Cluster, LastStatus, SILENCE_MAX, Unreached};
 use abide_engine::membership::controller;
+
+/// The time for which a node that has stopped gracefully is expected back. The alert `AbideNodeAway` waits as long.
+const RESTART_MAX: Duration = Duration::from_secs(120);
+/// The time that this node may need to connect to a restarted one, whose reports already arrive, in ms.
+const RECONNECT_MS: u64 = 5_000;
 
 /// The desired and the reported state of the cluster.
 pub(super) struct ClusterView {
@@ -90,6 +95,29 @@ impl ClusterView {
     /// Returns whether a node reports that it is stopping.
     pub(super) fn is_stopping(&self, node: NodeId) -> bool {
         self.is_alive(node) && self.reports.get(&node).is_some_and(|reported| reported.status.stopping)
+    }
+
+    /// Returns whether a node is not alive only because it has stopped gracefully, and is still expected back.
+    pub(super) fn has_just_stopped(&self, node: NodeId) -> bool {
+        let Some(report) = self.reports.get(&node).filter(|_| !self.is_alive(node)) else { return false };
+        let is_refused = self.unreached.get(&node).is_some_and(|unreached| unreached.refusal.is_some());
+        if is_refused || self.state(node) == Some(NodeState::Removed) {
+            return false;
+        }
+
+        let silent = report.silent(self.now);
+        let is_starting = report.status.since_restart_ms.is_some_and(|ms| ms < RECONNECT_MS);
+        let is_reconnecting = is_starting && silent < SILENCE_MAX && self.unreached.contains_key(&node);
+        let expected_for = RESTART_MAX.min(Duration::from_millis(self.wanted.number(&REPLACE_AFTER)));
+        is_reconnecting || (report.status.stopping && silent < expected_for)
+    }
+
+    /// Returns whether this node has restarted so recently that the first report of a member may still be in flight.
+    pub(super) fn awaits_first_reports(&self) -> bool {
+        let age = self.reports.get(&self.own_node).and_then(|report| report.status.since_restart_ms);
+        let is_unheard =
+            |node: &NodeId| self.state(*node) != Some(NodeState::Removed) && !self.reports.contains_key(node);
+        age.is_some_and(|ms| ms < Millis::of(SILENCE_MAX)) && self.wanted.nodes.keys().any(is_unheard)
     }
 
     /// Returns the feature level of a node's build. The row of a node that holds a level has only that one.

@@ -24,6 +24,7 @@ pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String 
         ("source", format!("{address} ({})", cluster.asked)),
         ("nodes", count_nodes(&cluster.nodes)),
         ("partitions", count_partitions(&cluster.partitions)),
+        cluster.rollout.as_ref().map_or_else(Default::default, crate::status::rollout),
         ("builds", builds(&cluster.nodes)),
         ("releases", releases(&cluster.nodes)),
         ("programs", programs(&cluster.nodes)),

@@ -82,6 +82,7 @@ fn status_shows_nodes_and_problems() {
         partitions: vec![led("p0", Some("n1")), led("p1", None), led("meta", Some("n1"))],
         problems: vec![problem(Severity::Bad, "n2 is\naway"), problem(Severity::Note, "p1 waits")],
         backups: None,
+        rollout: None,
     };
     let shown = |cluster: &Cluster| status::render(cluster, "http://127.0.0.1:9070", &style());
     assert_eq!(

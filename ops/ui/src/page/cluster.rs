@@ -40,9 +40,10 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
     let body = html! {
         (widget::heading("Cluster", now::cluster_line(&cluster), actions))
         div class="notices" { @for problem in &cluster.problems { (widget::notice(tone(problem.severity), text::sentence(&problem.text))) } }
+        @if let Some(rollout) = &cluster.rollout { (widget::rollout::card(rollout)) }
         (widget::card("Nodes", "", widget::table(&NODE_COLUMNS, cluster.nodes.iter().map(|one| node(visit, &cluster, one)))))
         @if let Some(continuous) = cluster.backups.as_ref().and_then(|backups| backups.continuous.as_ref()) { (restorable(continuous)) }
-        (widget::card("Partitions", "", widget::table(&PARTITION_COLUMNS, cluster.partitions.iter().map(|one| partition(visit, one)))))
+        (widget::card("Partitions", "", widget::table(&PARTITION_COLUMNS, cluster.partitions.iter().map(|one| partition(visit, &cluster, one)))))
         (widget::command("abide cluster status"))
     };
     Ok(PageContent::new("Cluster", body))
@@ -85,7 +86,8 @@ fn node(visit: &Visit, cluster: &Cluster, node: &Node) -> Markup {
                 small { (node.address.as_deref().unwrap_or_default()) }
             }
             td {
-                @if !node.alive { (widget::badge("bad", "Unreachable")) @if let Some(ms) = node.silent_ms { small { "for " (text::span(ms)) } } }
+                @if node.just_stopped { (widget::badge("", "Just stopped")) }
+                @else if !node.alive { (widget::badge("bad", "Unreachable")) @if let Some(ms) = node.silent_ms { small { "for " (text::span(ms)) } } }
                 @else if node.stopping { (widget::badge("", "Stopping")) }
                 @else if is_draining { (widget::badge("busy", "Draining")) }
                 @else if node.slow_disk_ms.is_some() { (widget::badge("warn", "Slow disk")) }
@@ -109,7 +111,8 @@ fn node(visit: &Visit, cluster: &Cluster, node: &Node) -> Markup {
     }
 }
 
-fn partition(visit: &Visit, partition: &Partition) -> Markup {
+fn partition(visit: &Visit, cluster: &Cluster, partition: &Partition) -> Markup {
+    let has_just_stopped = |id: &str| cluster.nodes.iter().any(|node| node.id == id && node.just_stopped);
     let followers = || partition.replicas.iter().filter(|replica| partition.leader.as_ref() != Some(&replica.node));
     let moves = html! {
         @for replica in followers().filter(|replica| replica.alive) {
@@ -123,6 +126,7 @@ fn partition(visit: &Visit, partition: &Partition) -> Markup {
             td data-label="Followers" { @if followers().next().is_none() { span class="hint" { "None" } } @for replica in followers() {
                 @let node = &replica.node;
                 @match replica.lag {
+                    _ if has_just_stopped(node) => (widget::badge("", &format!("{node} stopped"))),
                     _ if !replica.alive => (widget::badge("bad", &format!("{node} unreachable"))),
                     _ if replica.snapshot_in_progress => (widget::badge("", &format!("{node} receives a snapshot"))),
                     Some(lag @ 1..) => (widget::badge("", &format!("{node}, {} behind", text::number(lag)))),

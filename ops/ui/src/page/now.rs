@@ -19,7 +19,7 @@ const WAITING: &[Status] = &[Status::Pending, Status::Suspended, Status::Schedul
 pub(super) async fn page(visit: &Visit) -> PageContent {
     let (now, cluster, history) =
         tokio::join!(visit.now(), visit.api.get::<Cluster>("/cluster"), chart::history(visit, ""));
-    let is_idle = cluster.is_ok()
+    let is_idle = cluster.as_ref().is_ok_and(|cluster| cluster.rollout.is_none())
         && now.as_ref().is_ok_and(|now| now.not_ready.is_none() && now.silent.is_empty() && now.handlers.is_empty());
     if is_idle && let Some(page) = welcome::page(visit).await {
         return page;
@@ -27,6 +27,7 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     let body = html! {
         (widget::heading("Overview", html! { @if let Ok(cluster) = &cluster { (cluster_line(cluster)) } }, chart::range_picker(&visit.here)))
         @if let Err(error) = &cluster { (widget::error(error)) }
+        @if let Some(rollout) = cluster.as_ref().ok().and_then(|cluster| cluster.rollout.as_ref()) { (widget::rollout::notice(rollout)) }
         (widget::or_error(now.clone(), |now| html! {
             (numbers(now, history.as_ref().ok()))
             @if let Some(reason) = &now.not_ready { (widget::notice("bad", format!("This node cannot serve requests: {reason}"))) }
