@@ -12,6 +12,9 @@ impl Display for CheckReport {
         section(f, "Findings while both builds run, as in every rolling deploy", of_deploy)?;
         section(f, "Risks of a rollback", of_rollback)?;
         section(f, "Notes", &self.notes)?;
+        if let Some(advice) = &self.advice {
+            writeln!(f, "Advice: {advice}.\n")?;
+        }
         let read = &self.read;
         writeln!(
             f,

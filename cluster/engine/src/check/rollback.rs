@@ -67,6 +67,13 @@ impl Risk {
         self.period <= last_period && self.finding.kind != Unknown
     }
 
+    /// Returns whether the risk is smaller if no failover can return a partition to the running build. An unknown risk
+    /// of the overlap may hide one of a failback.
+    pub(super) fn depends_on_failback(&self) -> bool {
+        let is_unknown_type = self.finding.kind == Unknown && !self.finding.service.is_empty();
+        self.period == AfterFailback || (self.period == Overlap && is_unknown_type)
+    }
+
     fn of_failback(finding: Finding) -> Self {
         Self { finding, period: AfterFailback }
     }
