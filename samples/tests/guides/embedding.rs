@@ -14,6 +14,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
 use tokio::net::TcpListener;
+use tokio::sync::oneshot;
 
 #[object]
 struct Counter {
@@ -24,6 +25,10 @@ struct Counter {
 impl Counter {
     fn add(&mut self, _cx: &mut Turn, amount: i64) -> i64 {
         self.value += amount;
+        self.value
+    }
+
+    fn get(&self, _cx: &Read) -> i64 {
         self.value
     }
 }
@@ -65,9 +70,21 @@ fn router(node: &Running) -> Router {
     Router::new().route("/", get(home)).with_state(node.client()).fallback_service(node.service().live())
 }
 
-async fn serve(listener: TcpListener, router: Router) -> std::io::Result<()> {
+/// Serves until `signal` completes, for example at SIGTERM.
+async fn serve(node: Running, listener: TcpListener, signal: impl Future) -> std::io::Result<()> {
     // The ingress needs the client's address for its limits per client.
-    axum::serve(listener, router.into_make_service_with_connect_info::<SocketAddr>()).await
+    let app = router(&node).into_make_service_with_connect_info::<SocketAddr>();
+    let (close, closed) = oneshot::channel::<()>();
+    let server = axum::serve(listener, app).with_graceful_shutdown(async { closed.await.unwrap_or_default() });
+
+    // axum waits for open watches, and only the node's stop ends them. Both must therefore stop at the same time.
+    let stop = async {
+        signal.await;
+        drop(close);
+        node.stop().await;
+    };
+    let (served, ()) = tokio::join!(server.into_future(), stop);
+    served
 }
 // ANCHOR_END: axum
 
@@ -111,12 +128,30 @@ async fn router_serves_own_routes_and_the_ingress() {
     let node = Server::builder().bind::<Counter>().config(config(dir.path())).start().await.unwrap();
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
-    let server = tokio::spawn(serve(listener, router(&node)));
+    let (stop, signal) = oneshot::channel::<()>();
+    let server = tokio::spawn(serve(node, listener, signal));
 
     assert_eq!(add_remotely(&format!("http://{address}")).await.unwrap(), 10);
     let response = tokio::task::spawn_blocking(move || get_home(address)).await.unwrap().unwrap();
     assert!(response.ends_with("visitor 11"), "{response}");
 
-    server.abort();
-    node.stop().await;
+    drop(stop);
+    server.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn own_server_with_an_open_watch_stops() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Server::builder().bind::<Counter>().config(config(dir.path())).start().await.unwrap();
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let (stop, signal) = oneshot::channel::<()>();
+    let server = tokio::spawn(serve(node, listener, signal));
+
+    let client = Client::new(Arc::new(HttpTransport::new(&url).unwrap()));
+    let mut watch = client.object::<Counter>("visits").get().watch();
+    assert_eq!(watch.next().await.unwrap().unwrap(), 0);
+
+    drop(stop);
+    server.await.unwrap().unwrap();
 }
