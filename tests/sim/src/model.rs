@@ -25,6 +25,7 @@ mod promise;
 mod restart;
 mod retries;
 mod schedule;
+mod sweep;
 mod ticket;
 mod timer;
 mod turn;
@@ -43,7 +44,7 @@ use abide_model::handover::LeaseRow;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, ScheduleId};
 use abide_model::permit::{LimitId, PermitClaim};
 use abide_model::protocol::{Code, Failure, Input, Notification, NotificationId, NotificationResult, Value, Void};
-use abide_model::table::{FailuresRow, LetterRow};
+use abide_model::table::{ExpiryKey, FailuresRow, LetterRow};
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -104,8 +105,10 @@ pub(crate) struct PartitionModel {
     erasures: ErasuresModel,
     /// The due time and the first invocation of each chunk of waiters that a leader has yet to wake.
     wakes: BTreeSet<(u64, InvocationId)>,
-    /// The log time of the last command that removed expired rows.
+    /// The log time up to which the last command removed expired rows.
     swept_at: u64,
+    /// The first due entry of the expiry index that the current command leaves to the next one.
+    sweep_end: Option<ExpiryKey>,
     pub(crate) letters: BTreeMap<(String, u64), LetterRow>,
     /// Per service: the next letter's number, the count of evicted letters, and the first number that may be evicted.
     letter_counts: BTreeMap<String, (u64, u64, u64)>,
@@ -220,6 +223,8 @@ pub(crate) struct ObjectModel {
     /// The state's TTL in ms, or 0 if it never expires.
     ttl: u64,
     expires: u64,
+    /// The time of its entry in the expiry index, or 0. A renewal leaves the entry until it is due.
+    expiry_due: u64,
     /// Whether the row stays only until the mailbox is empty.
     is_deleted: bool,
 }

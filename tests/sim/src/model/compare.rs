@@ -5,16 +5,16 @@ use std::fmt::Debug;
 use std::ops::ControlFlow;
 
 use abide_model::command::Form;
-use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
+use abide_model::id::{InvocationId, ObjectId, PartitionId};
 use abide_model::journal::unpack;
 use abide_model::limits::PACKED_JOURNAL_BYTES_MAX;
 use abide_model::protocol::NotificationId;
 use abide_model::quota::JOURNAL_ENTRY_OVERHEAD_BYTES;
 use abide_model::table::{
     self, ActiveBuilds, Applied, Awaiting, CompletionRow, Completions, Counts, Direction, Empty, Expiries, Expiry,
-    ExpiryKey, Failures, Group, InvocationRow, Invocations, Journals, LetterBounds, LetterBoundsRow, Letters,
-    LimitQueues, Limits, Listing, Listings, Mailboxes, ObjectRow, Objects, Outbox, Permits, PromiseRow, Promises,
-    Ready, Schedules, Sequences, Status as RowStatus, Table, Takeovers, Timers,
+    Failures, Group, InvocationRow, Invocations, Journals, LetterBounds, LetterBoundsRow, Letters, LimitQueues, Limits,
+    Listing, Listings, Mailboxes, ObjectRow, Objects, Outbox, Permits, PromiseRow, Promises, Ready, Schedules,
+    Sequences, Status as RowStatus, Table, Takeovers, Timers,
 };
 use abide_model::view::{RawView, View as _};
 use bytes::Bytes;
@@ -300,8 +300,8 @@ fn objects(view: &dyn RawView, part: &PartitionModel) -> Check<BTreeMap<ObjectId
         check(row.head == head && row.tail == obj.next_seq, Invariant::I7Fifo, || {
             format!("p{}: {object} spans {}..{}, expected {head}..{}", part.number, row.head, row.tail, obj.next_seq)
         })?;
-        let found = (row.expires_at, row.state_ttl_ms);
-        let expected = (obj.expires, obj.ttl);
+        let found = (row.expires_at, row.expiry_due, row.state_ttl_ms);
+        let expected = (obj.expires, obj.expiry_due, obj.ttl);
         check(found == expected, Invariant::I20Expiry, || {
             format!("p{}: {object} expires {found:?}, expected {expected:?}", part.number)
         })?;
@@ -316,36 +316,16 @@ fn objects(view: &dyn RawView, part: &PartitionModel) -> Check<BTreeMap<ObjectId
 
 /// Checks the expiry index. A state's entry may be earlier than its expiry, as recorded in its row.
 fn expiries(view: &dyn RawView, part: &PartitionModel, rows: &BTreeMap<ObjectId, ObjectRow>) -> Check {
-    let mut expected: Vec<_> = part.erasures.expiries().collect();
-    let mut at = |due, what| expected.push(ExpiryKey { due: Millis(due), what });
-    for (id, kept) in &part.kept {
-        at(kept.until, Expiry::Completion(*id));
-        if kept.journal_until != 0 {
-            at(kept.journal_until, Expiry::Journal(*id));
-        }
-    }
     for (object, row) in rows {
         let fits =
             if row.expires_at == 0 { row.expiry_due == 0 } else { (1..=row.expires_at).contains(&row.expiry_due) };
         check(fits, Invariant::I20Expiry, || format!("p{}: {object} is indexed wrongly: {row:?}", part.number))?;
-        if row.expiry_due != 0 {
-            at(row.expiry_due, Expiry::State(object.clone()));
-        }
     }
-    for (id, limit) in &part.limits {
-        for (due, number) in &limit.cooling {
-            at(*due, Expiry::Permit(Box::new(super::permit::expiry_id(id)), *number));
-        }
-    }
-    for (due, first) in &part.wakes {
-        at(*due, Expiry::Waiters(*first));
-    }
-    expected.sort_unstable();
     let mut found: Vec<_> = all::<Expiries>(view)?.into_iter().map(|(key, _)| key).collect();
     // The comparisons of collections and indexes have checked their entries.
     found.retain(|key| !matches!(key.what, Expiry::Entries(_) | Expiry::Index(_)));
     found.retain(|key| !matches!(key.what, Expiry::Feed(_) | Expiry::FeedMark { .. } | Expiry::ErasureRecord(_)));
-    same(Invariant::I20Expiry, part, "expiries", &found, &expected)
+    same(Invariant::I20Expiry, part, "expiries", &found, &part.expiry_index())
 }
 
 fn limits(view: &dyn RawView, part: &PartitionModel) -> Check {

@@ -25,6 +25,9 @@ impl ObjectModel {
         self.is_deleted = false;
         self.ttl = ttl;
         self.expires = if ttl == 0 { 0 } else { now + ttl };
+        if !(1..=self.expires).contains(&self.expiry_due) {
+            self.expiry_due = self.expires;
+        }
     }
 }
 

@@ -214,7 +214,10 @@ impl PartitionModel {
 
     pub(super) fn due_erasures(&self) -> Vec<DueErasure> {
         let mut chunks = Vec::new();
-        for (&number, erasure) in self.erasures.active.iter().filter(|(_, erasure)| erasure.due <= self.log_time) {
+        for (&number, erasure) in &self.erasures.active {
+            if !self.is_swept(erasure.due, || Expiry::Erasure { number, step: erasure.step }) {
+                continue;
+            }
             let covered =
                 self.invocations.iter().filter(|(_, it)| it.incarnation < number && erasure.concerns(&it.target));
             let results = self.kept.iter().filter(|(_, kept)| erasure.concerns(&kept.target));

@@ -2,6 +2,7 @@
 
 use abide_model::command::{Outcome, Target};
 use abide_model::id::InvocationId;
+use abide_model::table::Expiry;
 
 use super::{JournalItem, ModelOptions, PartitionModel, ResultModel, is_run};
 
@@ -45,27 +46,32 @@ impl PartitionModel {
 
     pub(super) fn forget_due(&mut self) {
         let now = self.log_time;
-        self.swept_at = now;
+        self.swept_at = self.sweep_end.as_ref().map_or(now, |end| end.due.0);
         self.free_cooled(now);
-        let journals = self.kept.iter().filter(|(_, kept)| (1..=now).contains(&kept.journal_until));
+        let journals =
+            self.kept.iter().filter(|(id, kept)| self.is_swept(kept.journal_until, || Expiry::Journal(**id)));
         let journals: Vec<_> = journals.map(|(id, _)| *id).collect();
         for id in journals {
             self.forget_journal(id);
         }
-        let mut results: Vec<_> =
-            self.kept.iter().filter(|(_, kept)| kept.until <= now).map(|(id, kept)| (kept.until, *id)).collect();
+        let results = self.kept.iter().filter(|(id, kept)| self.is_swept(kept.until, || Expiry::Completion(**id)));
+        let mut results: Vec<_> = results.map(|(id, kept)| (kept.until, *id)).collect();
         results.sort_unstable();
         for (_, id) in results {
             self.forget(id);
         }
-        let expired = self.objects.iter().filter(|(_, obj)| (1..=now).contains(&obj.expires));
+        let expired =
+            self.objects.iter().filter(|(id, obj)| self.is_swept(obj.expiry_due, || Expiry::State((*id).clone())));
         let expired: Vec<_> = expired.map(|(object, _)| object.clone()).collect();
         for object in expired {
             let run = InvocationId::workflow(&object.service, &object.key);
             let runs = self.invocations.contains_key(&run);
             let Some(obj) = self.objects.get_mut(&object) else { continue };
-            if runs || !obj.queue.is_empty() {
+            if obj.expires <= now && (runs || !obj.queue.is_empty()) {
                 obj.expires = now + obj.ttl.max(1);
+            }
+            if obj.expires > now {
+                obj.expiry_due = obj.expires;
             } else {
                 self.counts.count("expiries");
                 self.forget_object(&object);

@@ -151,6 +151,7 @@ impl PartitionModel {
             .copied()
             .collect();
         let full = due.len() == TIMERS_PER_COMMAND_MAX;
+        self.begin_sweep();
         let waiters = if full { Vec::new() } else { self.take_due_waiters() };
         let erasures = if full { Vec::new() } else { self.due_erasures() };
         for timer in due {

@@ -8,6 +8,7 @@ use abide_model::permit::{
     AcquireChange, Claimant, LimitId, LimitSpec, PermitAction, PermitClaim, PermitMessage, PermitRequest, StepRelease,
 };
 use abide_model::protocol::{Code, Failure, NotificationId, NotificationResult, Void};
+use abide_model::table::Expiry;
 
 use super::append::note;
 use super::{ModelStatus, PartitionModel, binary};
@@ -237,7 +238,9 @@ impl PartitionModel {
                 .limits
                 .iter()
                 .flat_map(|(id, limit)| limit.cooling.iter().map(move |(due, number)| (*due, id.clone(), *number)));
-            let due = expiries.filter(|(due, ..)| *due <= now);
+            let due = expiries.filter(|(due, id, number)| {
+                *due <= now && self.is_swept(*due, || Expiry::Permit(Box::new(expiry_id(id)), *number))
+            });
             let Some((due, id, number)) = due.min_by_key(|(due, id, number)| (*due, expiry_id(id), *number)) else {
                 break;
             };

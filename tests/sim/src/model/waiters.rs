@@ -1,6 +1,7 @@
 //! The chunks in which a new leader wakes the work that waits for permits or for code.
 
 use abide_model::id::InvocationId;
+use abide_model::table::Expiry;
 
 use super::timer::Timer;
 use super::{InvocationModel, ModelStatus, PartitionModel};
@@ -29,7 +30,9 @@ impl PartitionModel {
     /// Removes the due chunks and reads them. A command reads them before any of its own changes.
     pub(super) fn take_due_waiters(&mut self) -> Vec<WaiterChunk> {
         let mut chunks = Vec::new();
-        while let Some((_, first)) = self.wakes.first().copied().filter(|(due, _)| *due <= self.log_time) {
+        while let Some(&(due, first)) = self.wakes.first()
+            && self.is_swept(due, || Expiry::Waiters(first))
+        {
             self.wakes.pop_first();
             self.counts.count("later portions of waiters");
             chunks.push(self.read_chunk(first));
