@@ -112,3 +112,6 @@ pub(crate) fn commands(entry: &LogEntry) -> Option<Entry> {
     (entry.kind == EntryKind::Normal && !entry.data.is_empty())
         .then(|| abide_partition::decode_entry(&entry.data).expect("this build encoded the entry"))
 }
+
+#[cfg(test)]
+mod tests;
