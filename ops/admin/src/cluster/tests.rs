@@ -2,6 +2,7 @@
 
 mod backups;
 mod changes;
+mod rollouts;
 mod views;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -44,6 +45,8 @@ impl ClusterControl for FakeNode {
     fn cluster(&self) -> &Cluster {
         &self.cluster
     }
+
+    async fn request_leave(&self, _node: NodeId) {}
 
     async fn propose(&self, action: MetaAction) -> Result<Answer, EngineError> {
         if let Some(error) = self.errors.lock().unwrap().pop_front() {
