@@ -23,6 +23,7 @@ pub mod load;
 pub mod look;
 pub mod nemesis;
 pub mod netns;
+pub mod odd;
 pub mod played;
 pub mod port;
 pub mod postgres;

@@ -1,9 +1,10 @@
 //! The bank sample with SQL. It is the only test program that links DataFusion.
 //!
-//! Under other names it serves the applications of the tests of erasures and indexes instead.
+//! Under other names it serves the applications of the tests of erasures, indexes and odd inputs instead.
 
 mod customers;
 mod parcels;
+mod shelves;
 
 use std::process::ExitCode;
 
@@ -52,6 +53,7 @@ fn main() -> ExitCode {
     abide_tables::install();
     match std::env::args().next().unwrap_or_default().rsplit('/').next() {
         Some("customers") => customers::serve(),
+        Some("shelves") => shelves::serve(),
         Some("untyped-parcels") => abide::Server::builder().bind::<parcels::untyped::Parcel>().serve(),
         Some("migrated-parcels") => abide::Server::builder().bind::<parcels::migrated::Parcel>().serve(),
         Some("parcels") => abide::Server::builder().bind::<parcels::indexed::Parcel>().serve(),
