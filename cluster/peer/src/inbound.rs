@@ -182,7 +182,13 @@ impl<S: PeerHandler> InboundConnection<S> {
     fn log(&self, own: &PeerIdentity, other: &PeerIdentity, refusal: Refusal) {
         let whom = format!("{} node {:?}", self.remote.ip(), other.node);
         // The members learn of a new node shortly before the node itself does.
-        if refusal != Refusal::NotJoined && self.context.refusals.first((whom, refusal)) {
+        if refusal == Refusal::NotJoined || !self.context.refusals.first((whom, refusal)) {
+            return;
+        }
+        if refusal == Refusal::Banned {
+            // Every node that still runs at its removal connects once more, and then exits.
+            tracing::info!(remote = %self.remote, node = other.node, "refused the handshake of a removed node");
+        } else {
             tracing::warn!(
                 remote = %self.remote,
                 node = other.node,

@@ -252,6 +252,10 @@ fn failed(slot: &PeerLink, context: &PeerContext, addr: &str, error: &DialError,
             DialError::Refused(Refusal::NotJoined) | DialError::Refusing(Refusal::NotJoined) => {
                 tracing::info!(node = slot.node, addr, error = text, "no connection to peer yet; trying again");
             }
+            // A removed node learns of its removal in this way. Its handler knows whether that was planned.
+            DialError::Refused(Refusal::Banned) => {
+                tracing::info!(node = slot.node, addr, error = text, "no connection to peer");
+            }
             DialError::Refused(refusal) | DialError::Refusing(refusal) => {
                 if context.refusals.first((addr.to_owned(), *refusal)) {
                     tracing::error!(
