@@ -1,9 +1,81 @@
-//! A node that was removed while it was down must not serve again.
+//! A running node finishes its requests before its removal. A node that was removed while it was down must not serve
+//! again.
 
 use e2e::cluster::{EXIT_REMOVED, Plan};
-use e2e::{Cli, wait};
+use e2e::ledger::LedgerGate;
+use e2e::{Cli, Cluster, wait};
 
 use crate::app;
+use crate::ordinary_day::{ABIDE, POLL_INTERVAL, STOP_WAIT, times_begun, until_begun};
+
+const LEAVER: usize = 1;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removal_through_another_node_answers_the_open_calls() {
+    remove_during_call(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removal_through_the_node_itself_answers_the_open_calls() {
+    remove_during_call(LEAVER).await;
+}
+
+/// Removes a drained node through the admin API of the node `operator`, while a caller waits at the drained one.
+async fn remove_during_call(operator: usize) {
+    let (mut cluster, id) = with_drained_node("0s").await;
+    let leaver = cluster.node(LEAVER);
+    let gate = LedgerGate::close(&cluster.ledger());
+    let call = tokio::spawn(leaver.ingress.json("/Order/open/charge", 0).answer());
+    until_begun(&cluster.ledger(), "open", 1).await;
+
+    let removal = tokio::spawn(cluster.node(operator).admin.post(&format!("/cluster/nodes/{id}/remove")).expect());
+    wait::within(wait::PATIENCE, POLL_INTERVAL, "the ingress closes", || async {
+        leaver.ingress.get("/restate/ready").answer().await.map_or(Ok(()), Err)
+    })
+    .await;
+    drop(gate);
+
+    let answer = call.await.unwrap().unwrap();
+    assert_eq!(answer.status, 200, "{}", answer.text());
+    let removed = removal.await.unwrap();
+    assert_eq!((removed.status, removed.field("state")), (200, "removed".into()), "{}", removed.text());
+    assert_eq!(cluster.ended(LEAVER).code, Some(EXIT_REMOVED));
+    assert_eq!(times_begun(&cluster.ledger(), "open"), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_before_its_removal_fails_readiness_and_serves_during_the_delay() {
+    let (mut cluster, id) = with_drained_node("1h").await;
+    let leaver = cluster.node(LEAVER);
+    let removal = tokio::spawn(cluster.node(0).admin.post(&format!("/cluster/nodes/{id}/remove")).expect());
+    wait::within(wait::PATIENCE, POLL_INTERVAL, "the node fails its health check", || async {
+        let answer = leaver.admin.get("/health").expect().await;
+        if answer.status == 503 { Ok(()) } else { Err(answer) }
+    })
+    .await;
+    assert_eq!(leaver.admin.get("/ready").expect().await.status, 503);
+    assert_eq!(leaver.ingress.get("/restate/ready").expect().await.status, 503);
+    assert_eq!(leaver.ingress.json("/Account/ada/deposit", 1).ok::<i64>().await, 1);
+
+    // The removal does not wait for a dead node.
+    cluster.kill(LEAVER);
+    assert_eq!(removal.await.unwrap().field("state"), "removed");
+}
+
+/// Starts two nodes and drains the second one. Returns its name too.
+async fn with_drained_node(shutdown_delay: &str) -> (Cluster, String) {
+    let plan = Plan::new(app("shop")).env("ABIDE_PARTITIONS", "2").env(STOP_WAIT, "5m");
+    let cluster = plan.env("ABIDE_INGRESS__SHUTDOWN_DELAY", shutdown_delay).start(2).await;
+    let id = cluster.id(&cluster.status().await, LEAVER).unwrap();
+    let founder = cluster.node(0);
+    Cli::at(ABIDE, &founder.admin, &founder.ingress).ok("cluster config set replication_factor 1");
+    // Each node must see the drain's end, because either may carry out the removal.
+    for place in [0, LEAVER] {
+        let cli = Cli::at(ABIDE, &cluster.node(place).admin, &cluster.node(place).ingress);
+        tokio::task::block_in_place(|| cli.ok(&format!("cluster nodes drain {id} --wait --timeout 2m")));
+    }
+    (cluster, id)
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_node_refuses_requests_and_ends() {
