@@ -1,7 +1,8 @@
 //! Ordinary clients behind a load balancer, and the record of their requests.
 //!
 //! A client sends each request to a node that passed its last readiness probe. It repeats the request only if the
-//! connection is refused or closed, or if the node answers that it is stopping.
+//! connection is refused or closed, or if the node answers that it is stopping. Behind a real load balancer, the clients
+//! use only its address for the ingress.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,6 +20,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// The pause between two rounds of a client. It keeps the load light.
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
+/// The time after which the caller of a long call counts as waiting. A node refuses a request much sooner.
+const REFUSAL_TIME_MAX: Duration = Duration::from_secs(3);
 /// The error code of a stopping node.
 const SHUTTING_DOWN: &str = "AB0503";
 
@@ -27,6 +30,7 @@ pub(super) struct Clients {
     pub(super) patience: Duration,
     /// The nodes that passed their last probe, by peer address.
     ready: Mutex<BTreeMap<String, Listeners>>,
+    balancer: Option<Http>,
     attempts: AtomicUsize,
     is_closed: AtomicBool,
     record: Mutex<DayRecord>,
@@ -72,10 +76,11 @@ impl From<Answer> for Miss {
 }
 
 impl Clients {
-    pub(super) fn new(patience: Duration) -> Self {
+    pub(super) fn new(patience: Duration, balancer: Option<Http>) -> Self {
         Self {
             patience,
             ready: Mutex::default(),
+            balancer,
             attempts: AtomicUsize::new(0),
             is_closed: AtomicBool::new(false),
             record: Mutex::default(),
@@ -85,7 +90,8 @@ impl Clients {
     /// Returns a task that offers `node` to the clients while it is ready.
     pub(super) fn probe(self: Arc<Self>, node: &Node) -> impl Future<Output = ()> + use<> {
         let address = node.address().to_owned();
-        let listeners = Listeners { ingress: node.ingress.clone(), admin: node.admin.clone() };
+        let ingress = self.balancer.clone().unwrap_or_else(|| node.ingress.clone());
+        let listeners = Listeners { ingress, admin: node.admin.clone() };
         async move {
             loop {
                 let response = listeners.admin.get("/ready").answer().await;
@@ -124,6 +130,23 @@ impl Clients {
     /// Calls a handler under an idempotency key. Returns `None` if the request has failed.
     pub(super) async fn call(&self, path: &str, argument: Value, key: &str) -> Option<Answer> {
         self.repeat(path, |node| self.attempt(node.ingress.json(path, &argument).key(key))).await
+    }
+
+    /// Like [`Clients::call`], but fails if a node drops the caller after it has begun to wait.
+    pub(super) async fn call_and_wait(&self, path: &str, argument: Value) -> Option<Answer> {
+        let attempt = |node: Listeners| {
+            let request = node.ingress.json(path, &argument).key("once");
+            async move {
+                let begun = Instant::now();
+                match self.attempt(request).await {
+                    Err(Miss::Repeatable) if begun.elapsed() > REFUSAL_TIME_MAX => {
+                        Err(Miss::Failed(format!("the caller was dropped after {:?}", begun.elapsed())))
+                    }
+                    outcome => outcome,
+                }
+            }
+        };
+        self.repeat(path, attempt).await
     }
 
     pub(super) async fn read(&self, path: &str) -> Option<Answer> {

@@ -17,6 +17,12 @@ use super::clients::{Clients, Listeners, Miss};
 const SHORT_STEP: Duration = Duration::from_millis(10);
 /// The number of carts that a client fills in turn. Each cart lives through all releases.
 const CARTS: usize = 16;
+/// The shortest time of a job of the depot. Its timeouts take half of that, which a busy machine must not exceed.
+const JOB_TIME_MIN: Duration = Duration::from_secs(6);
+/// More blocking steps than a node runs at once for one handler.
+const BLOCKING_STEPS: u32 = 100;
+/// The time for which the caller of a long call waits.
+const LONG_CALL: Duration = Duration::from_secs(12);
 const WATCHED: &str = "/Account/watched/balance";
 
 pub(super) fn start(clients: &Arc<Clients>, shape: DayShape, has_deployment: bool) -> JoinSet<()> {
@@ -24,7 +30,13 @@ pub(super) fn start(clients: &Arc<Clients>, shape: DayShape, has_deployment: boo
     let mut tasks = JoinSet::new();
     tasks.spawn(fill_carts(Arc::clone(clients)));
     tasks.spawn(watch_deposits(Arc::clone(clients)));
+    let job_time = longest.max(JOB_TIME_MIN);
+    // Further copies would wait so long for a thread that the node rightly warns.
+    tasks.spawn(run_jobs(Arc::clone(clients), "print_labels", 0, BLOCKING_STEPS, job_time));
     for copy in 0..shape.scale {
+        for (handler, steps) in [("ship", 16), ("restock", 32), ("restock_within", 32)] {
+            tasks.spawn(run_jobs(Arc::clone(clients), handler, copy, steps, job_time));
+        }
         for length in [SHORT_STEP, longest / 10, longest / 3, longest * 2 / 3, longest] {
             tasks.spawn(place_orders(Arc::clone(clients), format!("order-{copy}-{}ms", length.as_millis()), length));
         }
@@ -49,6 +61,29 @@ async fn place_orders(clients: Arc<Clients>, name: String, length: Duration) {
 pub(super) async fn place_order(clients: &Clients, key: &str, length: Duration) {
     if call_flow(clients, &format!("/Order/{key}/place"), length).await {
         clients.promise(key, &["reserve", "charge", "pack", "remind"]);
+    }
+}
+
+/// Calls a flow with one long step. The caller expects the result on its first connection.
+pub(super) async fn wait_for_charge(clients: Arc<Clients>, key: String) {
+    let path = format!("/Order/{key}/charge");
+    if clients.call_and_wait(&path, json!(Millis::of(LONG_CALL))).await.is_some() {
+        clients.promise(&key, &["charge"]);
+    }
+}
+
+/// Calls a handler of the depot, whose flows have `steps` steps and take about `length`.
+async fn run_jobs(clients: Arc<Clients>, handler: &str, copy: usize, steps: u32, length: Duration) {
+    let mut round = 0;
+    while clients.next_round().await {
+        round += 1;
+        let key = format!("{handler}-{copy}-{round}");
+        let job = json!({ "key": key, "steps": steps, "ms": Millis::of(length) });
+        if clients.call(&format!("/Depot/{handler}"), job, &key).await.is_some() {
+            for step in 0..steps {
+                clients.promise(&key, &[&step.to_string()]);
+            }
+        }
     }
 }
 

@@ -1,16 +1,21 @@
 //! A healthy program with everyday types. `E2E_RELEASE` names its release, and `new` adds a member and a handler.
+//! The release `coupons` also adds a service with a schedule.
 //!
 //! Each step writes `begun ID` and `ended ID` to the ledger.
+
+mod depot;
 
 use std::collections::HashMap;
 use std::process::ExitCode;
 
-use abide::Log;
 use abide::prelude::*;
+use abide::{CatchUp, Log, Schedule};
 use chrono::{DateTime, Utc};
 use e2e::feed::{Entry, WORDS};
 use e2e::ledger::{self, LedgerGate};
 use samples::bank::Account;
+
+use self::depot::Depot;
 
 const SHORT_STEP: Duration = Duration::from_millis(10);
 /// The length of the sleep and of the timer of an order.
@@ -172,9 +177,31 @@ impl GiftCart {
     }
 }
 
+#[service]
+struct Coupons;
+
+#[handlers]
+impl Coupons {
+    /// Has the effect `coupons/SECOND`, with the due time in seconds since the Unix epoch.
+    async fn expire(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        let headers = cx.headers();
+        let header = headers.iter().find(|header| header.key == "x-abide-scheduled-at");
+        let due = header.and_then(|header| DateTime::parse_from_rfc3339(&header.value).ok());
+        let second = due.expect("a schedule sends the due time").timestamp().to_string();
+        cx.run("expire", || effect("coupons", &second, SHORT_STEP)).await
+    }
+}
+
 pub(crate) fn serve() -> ExitCode {
     let release = std::env::var("E2E_RELEASE").unwrap_or_else(|_| "old".to_owned());
-    let server = abide::Server::builder().release(release.as_str()).bind::<Account>().bind::<Order>();
-    let server = if release == "new" { server.bind::<GiftCart>() } else { server.bind::<Cart>() };
+    let server = abide::Server::builder().release(release.as_str()).bind::<Account>().bind::<Order>().bind::<Depot>();
+    let server = match release.as_str() {
+        "new" => server.bind::<GiftCart>(),
+        "coupons" => {
+            let schedule = Schedule::cron("expire", "* * * * * *").call("Coupons", "expire").catch_up(CatchUp::All);
+            server.bind::<GiftCart>().bind::<Coupons>().schedule(schedule)
+        }
+        _ => server.bind::<Cart>(),
+    };
     server.serve()
 }
