@@ -8,3 +8,4 @@ mod credentials;
 mod fake;
 mod manage;
 mod outcome;
+mod rollout;
