@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use abide_model::erasure::ErasureId;
-use abide_model::table::{ActiveErasures, HeldInvocations, Table};
+use abide_model::table::{ActiveErasures, AwaitingErasure, Table};
 use abide_model::view::{RawView, ReadError};
 
 use crate::{Budget, visit};
@@ -33,8 +33,8 @@ pub fn unfinished_erasures(view: &dyn RawView) -> Result<Vec<UnfinishedErasure>,
     if found.is_empty() {
         return Ok(Vec::new());
     }
-    let (from, to) = HeldInvocations::whole();
-    visit::<HeldInvocations>(view, &from, &to, &mut Budget::default(), |(number, _), _| {
+    let (from, to) = AwaitingErasure::whole();
+    visit::<AwaitingErasure>(view, &from, &to, &mut Budget::default(), |(number, _), _| {
         if let Ok(index) = found.binary_search_by_key(&number, |(number, _)| *number) {
             found[index].1.held += 1;
         }
@@ -63,7 +63,7 @@ mod tests {
             rows.put::<ActiveErasures>(&number, &ActiveErasureRow { erasure, ..ActiveErasureRow::default() });
         }
         for position in [301, 302] {
-            rows.put::<HeldInvocations>(&(300, position), &AwaitingErasureRow::default());
+            rows.put::<AwaitingErasure>(&(300, position), &AwaitingErasureRow::default());
         }
         let expected = [(7, 0), (300, 2)].map(|(id, held)| UnfinishedErasure {
             id: ErasureId(id),

@@ -143,7 +143,7 @@ pub const RESTORED_LETTER_NUMBERS: u8 = LEVEL_13;
 /// New snapshots avoid the names of parts that a collector has marked.
 pub const PART_MARKS: u8 = LEVEL_13;
 
-/// The meta group stores pauses and quarantines. Nodes check this level before they create such an order.
+/// The meta group stores pauses and quarantines. Nodes check this level before they create such a command.
 pub const HOLDS: u8 = LEVEL_14;
 /// Objects record which code can read them, flows store defaults, and a migration may set unique fields. An edit
 /// overtakes a turn that cannot read the state.

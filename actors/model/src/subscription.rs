@@ -52,7 +52,7 @@ pub fn as_id(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes).ok().filter(|_| is_id)
 }
 
-/// All definitions. As an order, the row replaces the stored one whose version is one less.
+/// All definitions. As a command, the row replaces the stored one whose version is one less.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SubscriptionsRow {
     #[prost(uint64, tag = "1")]

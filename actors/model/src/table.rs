@@ -53,7 +53,7 @@
 //! | 30 | [`RestoredLogs`] | collection | the ends at which restores left a log |
 //! | 31 | [`Erasures`] | erasure | its progress in this partition |
 //! | 32 | [`ActiveErasures`] | number u64 | an unfinished erasure, with its keys |
-//! | 33 | [`HeldInvocations`] | number u64, position u64 | an invocation that waits for that erasure |
+//! | 33 | [`AwaitingErasure`] | number u64, position u64 | an invocation that waits for that erasure |
 //! | 34 | [`ErasedRequests`] | invocation | the time until which the id stays taken |
 //! | 35 | [`UnauditedErasures`] | erasure | the facts for its audit entry |
 //! | 36 | [`NamedTimers`] | alias | the invocation that was last set under the name |
@@ -611,7 +611,7 @@ table! {
 }
 table! {
     /// The invocations that became due during each active erasure, in order.
-    HeldInvocations, 0x33, "held invocations", (u64, u64) => AwaitingErasureRow,
+    AwaitingErasure, 0x33, "held invocations", (u64, u64) => AwaitingErasureRow,
     |key, out| { out.u64(key.0); out.u64(key.1); }, |parts| { Some((parts.u64()?, parts.u64()?)) },
     |_key, value| RowOwner::binary_id(&Self::decode_value(value)?.invocation)?
 }

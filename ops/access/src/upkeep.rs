@@ -122,9 +122,9 @@ impl Authenticator {
         engine.access().confirm().await?;
         if lacks_token() {
             let session_key = secret::random::<32>().into();
-            let order = InstallToken { node: cluster.node().0, row: row.clone(), session_key };
+            let install = InstallToken { node: cluster.node().0, row: row.clone(), session_key };
             let path = format!("/tokens/{}", node_token_name(cluster.node()));
-            self.propose_audited(AccessAction::Install(order), "START", &path, "registered the file `admin-token`")
+            self.propose_audited(AccessAction::Install(install), "START", &path, "registered the file `admin-token`")
                 .await?;
         }
         if lacks_setting() {

@@ -26,7 +26,7 @@ impl<'a> HandlerCapacity<'a> {
         Self { reader, homes: homes.collect(), backlog_max, allowances: vec![0; reader.engine.partitions() as usize] }
     }
 
-    /// Counts an invocation, and returns whether its partition has room for another.
+    /// Counts an invocation, and returns whether its partition has capacity for another.
     pub(crate) fn take(&mut self, invoke: &Invoke) -> bool {
         let Some(id) = invoke.id() else { return true };
         let allowance = &mut self.allowances[self.reader.engine.sources().partition_of(id.partition_key).0 as usize];

@@ -144,9 +144,9 @@ impl<'a> ReadSession<'a> {
         let converter = RecordConverter { handler, key: &self.settings.key };
         let mut records = 0;
         let mut bytes = 0;
-        let mut has_room = true;
+        let mut has_capacity = true;
         let mut failure = None;
-        while has_room && records < BATCH_RECORDS_MAX && bytes < BATCH_BYTES_SOFT_MAX {
+        while has_capacity && records < BATCH_RECORDS_MAX && bytes < BATCH_BYTES_SOFT_MAX {
             let record = match consumer.poll(if records == 0 { PLAN_INTERVAL } else { Duration::ZERO }) {
                 Some(Ok(record)) => record,
                 Some(Err(error)) => {
@@ -169,7 +169,7 @@ impl<'a> ReadSession<'a> {
             match converter.convert(&source.id, &record) {
                 Ok(invoke) => {
                     bytes += invoke.encoded_len();
-                    has_room = self.capacity.take(&invoke);
+                    has_capacity = self.capacity.take(&invoke);
                     source.sends.push(invoke);
                 }
                 Err(rejected) => {

@@ -269,7 +269,7 @@ impl PartitionModel {
             Some(Body::Activate(row)) => self.activate(row),
             Some(Body::Handover(handover)) => self.announce(&handover),
             Some(Body::Relay(relay)) => return self.relay(*relay),
-            Some(Body::Yield(order)) => self.yield_attempt(*order),
+            Some(Body::Yield(command)) => self.yield_attempt(*command),
             Some(Body::Invoke(invoke)) => self.accept(&invoke),
             Some(Body::Turn(turn)) => return self.turn(turn),
             Some(Body::Append(append)) => return self.append(append),
@@ -283,9 +283,9 @@ impl PartitionModel {
             Some(Body::FireTimers(_)) => self.fire(),
             Some(Body::Deliver(delivery)) => self.deliver(delivery),
             Some(Body::OutboxAck(ack)) => self.outbox.retain(|(to, seq), _| *to != ack.by || *seq > ack.up_to),
-            Some(Body::Letter(order)) => self.apply_letter(&order),
-            Some(Body::Schedule(order)) => return self.apply_schedule(*order),
-            Some(Body::Erasure(order)) => self.apply_erasure(*order),
+            Some(Body::Letter(command)) => self.apply_letter(&command),
+            Some(Body::Schedule(command)) => return self.apply_schedule(*command),
+            Some(Body::Erasure(command)) => self.apply_erasure(*command),
             Some(Body::Index(command)) => self.unique.apply_index(&command),
             Some(Body::Meta(_) | Body::Import(_) | Body::Feed(_) | Body::Ingest(_)) | None => {}
         }

@@ -46,7 +46,7 @@ use abide_model::id::{InvocationId, ObjectId, PartitionId};
 use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_model::table::{
-    ActiveErasures, CompletionRow, Completions, Empty, Erasures, HeldInvocations, InvocationRow, Invocations, Objects,
+    ActiveErasures, AwaitingErasure, CompletionRow, Completions, Empty, Erasures, InvocationRow, Invocations, Objects,
     Status, UnauditedErasures,
 };
 use abide_model::view::ReadError;
@@ -58,8 +58,8 @@ use crate::txn::Txn;
 use index::Fence;
 pub use index::{ErasureIndex, SavedSender};
 
-pub(crate) fn carry_out(txn: &mut Txn<'_>, order: ErasureCommand) -> Result<Answer, ReadError> {
-    if let Some(erasure) = order.start {
+pub(crate) fn carry_out(txn: &mut Txn<'_>, command: ErasureCommand) -> Result<Answer, ReadError> {
+    if let Some(erasure) = command.start {
         let Some(id) = ErasureId::from_bytes(&erasure.id) else {
             return Ok(refusal::invalid("the id of the erasure is malformed"));
         };
@@ -71,12 +71,12 @@ pub(crate) fn carry_out(txn: &mut Txn<'_>, order: ErasureCommand) -> Result<Answ
             broadcast(txn, &erasure)?;
         }
     }
-    for id in order.postponed.iter().filter_map(|id| InvocationId::from_bytes(id)) {
+    for id in command.postponed.iter().filter_map(|id| InvocationId::from_bytes(id)) {
         if let Some(row) = txn.get::<Invocations>(&id)? {
             erase_invocation(txn, id, &row)?;
         }
     }
-    for id in order.audited.iter().filter_map(|id| ErasureId::from_bytes(id)) {
+    for id in command.audited.iter().filter_map(|id| ErasureId::from_bytes(id)) {
         txn.delete::<UnauditedErasures>(&id);
     }
     Ok(Answer::Done)
@@ -333,7 +333,7 @@ pub(crate) fn hold_full(txn: &Txn<'_>, target: &Target) -> Result<Option<Failure
 fn hold_at(txn: &mut Txn<'_>, fence: Fence, id: InvocationId, row: &mut InvocationRow) -> Result<(), ReadError> {
     let held = AwaitingErasureRow { invocation: Bytes::copy_from_slice(&id.to_bytes()), incarnation: row.incarnation };
     let position = txn.next_incarnation();
-    txn.insert::<HeldInvocations>(&(fence.number, position), &held);
+    txn.insert::<AwaitingErasure>(&(fence.number, position), &held);
     row.status = Some(Status::Queued(Empty {}));
     txn.put::<Invocations>(&id, row);
     if let Some(mut record) = txn.get::<Erasures>(&fence.id)? {

@@ -9,8 +9,8 @@ use abide_model::limits::{SCHEDULE_ACTIVE_MAX, SCHEDULE_FAULT_BYTES_MAX, SINKS_M
 use abide_model::protocol::{Code, Input};
 use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{
-    ActiveErasures, Completions, Counts, CrowdedMailboxes, Direction, ErasedRequests, Expiries, Expiry, Failures,
-    Group, HeldInvocations, Invocations, Journals, Lanes, LetterBounds, Letters, Listing, Listings, MailboxPosition,
+    ActiveErasures, AwaitingErasure, Completions, Counts, CrowdedMailboxes, Direction, ErasedRequests, Expiries,
+    Expiry, Failures, Group, Invocations, Journals, Lanes, LetterBounds, Letters, Listing, Listings, MailboxPosition,
     Mailboxes, NamedTimers, Objects, Outbox, Promises, Ready, Receipts, ResultKeys, Schedules, Sequences, States,
     Status, TimerKind, Timers, TransactionLines,
 };
@@ -120,7 +120,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         assert!(!bounds.is_idle() || bounds.holding() == Priority::Normal, "{object} is idle: {bounds:?}");
     }
     let mut held = BTreeSet::new();
-    for ((number, _), row) in rows.all::<HeldInvocations>() {
+    for ((number, _), row) in rows.all::<AwaitingErasure>() {
         assert!(rows.row::<ActiveErasures>(&number).is_some(), "an invocation waits for an erasure that has ended");
         held.insert(row.incarnation);
     }

@@ -7,7 +7,7 @@ use abide_model::id::PartitionId;
 use abide_model::index::{IndexCommand, IndexDefinition, IndexField, IndexOrigin, ValueKind};
 use abide_model::protocol::Code;
 use abide_model::table::{
-    ActiveErasures, AppliedRow, Completions, HeldInvocations, Invocations, Letters, Objects, Promises,
+    ActiveErasures, AppliedRow, AwaitingErasure, Completions, Invocations, Letters, Objects, Promises,
 };
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -110,7 +110,7 @@ proptest! {
             apply(&mut world, fire());
         }
         let is_erased = |target: &Option<Target>| selections().iter().any(|keys| keys.contains_target(target.as_ref()));
-        prop_assert!(world.rows.all::<ActiveErasures>().is_empty() && world.rows.all::<HeldInvocations>().is_empty());
+        prop_assert!(world.rows.all::<ActiveErasures>().is_empty() && world.rows.all::<AwaitingErasure>().is_empty());
         prop_assert!(world.rows.all::<Objects>().is_empty() && world.rows.all::<Promises>().is_empty());
         prop_assert!(!world.rows.all::<Invocations>().iter().any(|(_, row)| is_erased(&row.target)));
         prop_assert!(!world.rows.all::<Completions>().iter().any(|(_, row)| is_erased(&row.target)));

@@ -90,15 +90,15 @@ fn golden_bytes_of_orders() {
         (ScheduleAction::Delete(true), vec![48, 1]),
         (ScheduleAction::Fire(fire), vec![0x3a, 14, 8, 1, 0x12, 3, 0x0a, 1, 7, 24, 2, 32, 3, 0x2a, 1, b'f']),
     ] {
-        let order = ScheduleCommand {
+        let command = ScheduleCommand {
             zone_offset: None,
             id: Bytes::from_static(&[9]),
             action: Some(action),
             edit: None,
             receipt: None,
         };
-        assert_eq!(order.encode_to_vec(), [&[0x0a, 1, 9], &expected[..]].concat());
-        assert_eq!(ScheduleCommand::decode(order.encode_to_vec().as_slice()), Ok(order));
+        assert_eq!(command.encode_to_vec(), [&[0x0a, 1, 9], &expected[..]].concat());
+        assert_eq!(ScheduleCommand::decode(command.encode_to_vec().as_slice()), Ok(command));
     }
     let letter = Command::new(Body::Letter(LetterCommand::default())).encode_to_vec();
     assert_eq!(letter, [0x62, 0]);

@@ -46,7 +46,7 @@ impl RowOwner {
             Promises Expiries Failures Letters LetterBounds Schedules Lanes Cluster Nodes Placements Settings Listings
             Counts Deployments CrowdedMailboxes AccessPolicy AccessTokens AuditEntries AuditBounds Receipts Entries
             Limits LimitQueues Permits FeedDefinitions FeedChanges FeedSubjects RestoredLogs Erasures ActiveErasures
-            HeldInvocations ErasedRequests UnauditedErasures IndexDefinitions IndexRows IndexCounts LaterParts Prepared
+            AwaitingErasure ErasedRequests UnauditedErasures IndexDefinitions IndexRows IndexCounts LaterParts Prepared
             Claims Duplicates Holds NamedTimers ErasureSpreads TrackedServices ResultKeys TenantWords Subscriptions
             Sources ScopeRules ImportLinks AwayKeys ImportAliases TransactionLines ActiveBuilds
         }

@@ -24,7 +24,7 @@ impl QueueCapacity {
         Self { capacity, stored: AtomicUsize::new(0), operators: AtomicUsize::new(0) }
     }
 
-    /// Takes room for `event` in a queue of length `queued`. Returns `false` if its share is full.
+    /// Takes capacity for `event` in a queue of length `queued`. Returns `false` if its share is full.
     #[inline]
     pub(super) fn take(&self, event: &Event, queued: usize) -> bool {
         let Some(count) = self.count_of(event) else {

@@ -156,7 +156,7 @@ impl DividedPartition {
         self.each::<table::Permits>(|key, _| owns_limit(&key.limit))?;
         self.each::<table::Claims>(|(value, _), _| owns(value.partition_key()))?;
         self.each::<table::Duplicates>(|value, _| owns(value.partition_key()))?;
-        self.each::<table::HeldInvocations>(|(number, _), held| {
+        self.each::<table::AwaitingErasure>(|(number, _), held| {
             owns_id(&held.invocation) && self.has::<table::ActiveErasures>(number)
         })?;
         self.each::<table::FeedSubjects>(|(object, ..), place| {

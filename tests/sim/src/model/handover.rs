@@ -49,7 +49,7 @@ impl PartitionModel {
         self.counts.count(if self.is_leaving { "handovers" } else { "withdrawn handovers" });
         for attempt in &handover.draining {
             if let Some(id) = self.current(attempt) {
-                self.counts.count("kept attempts");
+                self.counts.count("draining attempts");
                 self.grant_lease(id, None);
             }
         }

@@ -34,7 +34,7 @@ impl PartitionModel {
             && self.is_swept(due, || Expiry::Waiters(first))
         {
             self.wakes.pop_first();
-            self.counts.count("later portions of waiters");
+            self.counts.count("later chunks of waiters");
             chunks.push(self.read_chunk(first));
         }
         chunks

@@ -52,8 +52,8 @@ impl WalletClients<'_> {
             // The engine's own method reads other nodes on a blocked thread, which stops virtual time.
             let id = ErasureId::new(now(), rng.next().into()).to_bytes();
             let start = Some(Erasure { id, keys: KeySelection::key("Member", &key), started_by: Bytes::new() });
-            let order = ErasureCommand { start, ..ErasureCommand::default() };
-            self.propose(PartitionKey::of(&key), Body::Erasure(Box::new(order)), rng).await;
+            let command = ErasureCommand { start, ..ErasureCommand::default() };
+            self.propose(PartitionKey::of(&key), Body::Erasure(Box::new(command)), rng).await;
         }
     }
 

@@ -16,7 +16,7 @@ use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
-    ActiveErasures, Completions, Entries, Erasures, Expiries, Expiry, ExpiryKey, FeedSubjects, HeldInvocations,
+    ActiveErasures, AwaitingErasure, Completions, Entries, Erasures, Expiries, Expiry, ExpiryKey, FeedSubjects,
     Invocations, Letters, Limits, Objects, Promises, ResultKeys, Schedules, Table, TrackedServices,
 };
 use abide_model::transaction;
@@ -360,20 +360,20 @@ impl Chunk {
     /// Starts held invocations in their order. Returns whether none is left.
     fn release(&mut self, txn: &mut Txn<'_>) -> Result<bool, ReadError> {
         let number = self.number;
-        let to = HeldInvocations::encode_key(&(number + 1, 0));
+        let to = AwaitingErasure::encode_key(&(number + 1, 0));
         let from = match &self.cursor[..] {
-            [] => HeldInvocations::encode_key(&(number, 0)),
+            [] => AwaitingErasure::encode_key(&(number, 0)),
             cursor => RowKey::from(cursor),
         };
         // The work ends before the last of these keys, unless the table does.
-        for key in txn.first_keys::<HeldInvocations>(&from, &to, WORK_SOFT_MAX / ITEM_WORK + 1)? {
+        for key in txn.first_keys::<AwaitingErasure>(&from, &to, WORK_SOFT_MAX / ITEM_WORK + 1)? {
             if self.work >= WORK_SOFT_MAX {
-                self.cursor = Bytes::copy_from_slice(&HeldInvocations::encode_key(&key));
+                self.cursor = Bytes::copy_from_slice(&AwaitingErasure::encode_key(&key));
                 return Ok(false);
             }
             self.work += ITEM_WORK;
-            let held = txn.get::<HeldInvocations>(&key)?.unwrap_or_default();
-            txn.delete::<HeldInvocations>(&key);
+            let held = txn.get::<AwaitingErasure>(&key)?.unwrap_or_default();
+            txn.delete::<AwaitingErasure>(&key);
             let Some(id) = InvocationId::from_bytes(&held.invocation) else { continue };
             let row = txn.get::<Invocations>(&id)?;
             let Some(mut row) = row.filter(|row| row.incarnation == held.incarnation) else { continue };

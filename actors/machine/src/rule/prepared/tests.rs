@@ -10,7 +10,7 @@ use abide_model::index::{IndexCommand, IndexDefinition, IndexField, ValueKind};
 use abide_model::limits::{PART_BYTES_MAX, PART_FLOW_WAIT_MS, PART_WAIT_MS};
 use abide_model::protocol::caller;
 use abide_model::quota::Quotas;
-use abide_model::table::{ActiveErasures, Claims, Duplicates, HeldInvocations, Invocations, Letters, Outbox, Table};
+use abide_model::table::{ActiveErasures, AwaitingErasure, Claims, Duplicates, Invocations, Letters, Outbox, Table};
 use abide_model::transaction::{PartAddress, PartLink};
 
 use super::*;
@@ -693,5 +693,5 @@ fn transactions_beyond_the_mailbox_quota_are_refused_during_the_erasure_of_a_lat
     for unique in [1, 2] {
         pair.of(a).apply(invoked(Invoke { id: bytes(id_on(a, unique)), ..sent_transaction(keys()) }));
     }
-    assert_eq!((pair.count::<HeldInvocations>(), pair.count::<Invocations>()), (1, 1));
+    assert_eq!((pair.count::<AwaitingErasure>(), pair.count::<Invocations>()), (1, 1));
 }

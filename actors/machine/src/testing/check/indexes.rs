@@ -12,7 +12,7 @@ pub(super) fn structure(rows: &MemoryView) {
     let mut dropping = Vec::new();
     for (id, index) in rows.all::<IndexDefinitions>() {
         let chunks = rows.all::<Expiries>().iter().filter(|(key, _)| key.what == Expiry::Index(id)).count();
-        assert_eq!(chunks, usize::from(index.phase() != IndexPhase::Ready), "the portions of {index:?}");
+        assert_eq!(chunks, usize::from(index.phase() != IndexPhase::Ready), "the chunks of {index:?}");
         if index.phase() == IndexPhase::Dropping {
             dropping.push(id);
             continue;

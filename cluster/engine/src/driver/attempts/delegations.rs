@@ -38,6 +38,8 @@ use crate::driver::load::{self, journal};
 use crate::driver::replicas::Replicas;
 pub(crate) use entries::{DelegatedCollections, UnsentVersion};
 
+/// The released name of this module, which the log filters of operators may contain.
+const LOG_TARGET: &str = "abide_engine::driver::attempts::loans";
 /// Maximum number of queued messages to or from one attempt. Exceeding it ends the delegation.
 const QUEUED_MAX: usize = 4_096;
 /// Maximum number of attempts delegated to one node. Each holds a request open, and two nodes allow only 4,096 of those.
@@ -387,7 +389,7 @@ impl Attempts {
             };
             let collections = DelegatedCollections::read(replicas.view(partition), &start, has_replica);
             if let Some(collections) = check_read(partition, collections)? {
-                tracing::debug!(%invocation, %node, version = start.version, "delegating an attempt to a node with its code");
+                tracing::debug!(target: LOG_TARGET, %invocation, %node, version = start.version, "delegating an attempt to a node with its code");
                 self.metrics.attempt_lent();
                 check_read(
                     partition,
@@ -421,7 +423,8 @@ impl Attempts {
             let partition = replicas.partition_of(invocation.partition_key);
             let failure = delegation.failure(partition);
             if is_recalled && attempt.is_multiple_of(ATTEMPTS_PER_WARNING) {
-                tracing::warn!(%invocation, attempt, cause = %failure.message, "restarted a delegated shared flow");
+                let cause = &failure.message;
+                tracing::warn!(target: LOG_TARGET, %invocation, attempt, %cause, "restarted a lent shared flow");
             }
             let body = Body::AttemptFailed(AttemptFailed {
                 id: Bytes::copy_from_slice(&invocation.to_bytes()),

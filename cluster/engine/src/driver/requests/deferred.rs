@@ -75,7 +75,7 @@ impl DeferredQueues {
         }
     }
 
-    /// Drops the queries whose callers have gone. Results need no such care: only a leader holds them, and a leader
+    /// Drops the queries whose callers have gone. Results need no such care: only a leader defers them, and a leader
     /// without a quorum steps down.
     pub(super) fn drop_abandoned(&mut self) {
         for queue in self.deferred.values_mut() {

@@ -43,11 +43,11 @@ impl Indexes {
     }
 
     async fn keep_declared(&self) {
-        let mut ordered = BTreeSet::new();
+        let mut sent = BTreeSet::new();
         let mut pause = RETRY_MIN;
         loop {
             sleep(pause).await;
-            match self.declare_all(&mut ordered).await {
+            match self.declare_all(&mut sent).await {
                 Ok(()) => pause = CHECK_INTERVAL,
                 // The first tries often precede the elections.
                 Err(_) if pause < CHECK_INTERVAL => pause = (pause * 2).min(CHECK_INTERVAL),
@@ -57,18 +57,18 @@ impl Indexes {
     }
 
     /// Each process sends one command even for a complete index, so that the partitions know which version ran last.
-    async fn declare_all(&self, ordered: &mut BTreeSet<IndexId>) -> Result<(), EngineError> {
+    async fn declare_all(&self, sent: &mut BTreeSet<IndexId>) -> Result<(), EngineError> {
         self.check_level()?;
         let stored = self.list().await?;
         let mut result = Ok(());
         for declared in &self.0.declared {
             let definition = &declared.definition;
-            if ordered.contains(&definition.id()) && self.is_complete(definition, &stored) {
+            if sent.contains(&definition.id()) && self.is_complete(definition, &stored) {
                 continue;
             }
             match self.add_declared(definition, &stored).await {
                 Ok(()) => {
-                    ordered.insert(definition.id());
+                    sent.insert(definition.id());
                 }
                 // One refused index must not block the others.
                 Err(error) => result = Err(error),
