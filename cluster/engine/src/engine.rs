@@ -124,7 +124,7 @@ use crate::cluster::wire::PeerRequest;
 use crate::cluster::{Cluster, NotReady, PeerRequester, ReadyScope, Route};
 use crate::driver::DriverHandle;
 use crate::random;
-use crate::request::{Accepted, EngineError, Freshness, InvokeRequest, Pending, Retention, WaitingCallers};
+use crate::request::{Accepted, EngineError, Freshness, InvokeRequest, Pending, Retention};
 use crate::tasks::Tasks;
 use crate::transport::Transport;
 
@@ -159,7 +159,6 @@ struct EngineInner {
     sources: SubscriptionSources,
     /// Forwarded invocations in flight on this node.
     serving: Serving,
-    callers: Arc<WaitingCallers>,
 }
 
 /// The resources for sending requests to other nodes.
@@ -253,7 +252,6 @@ impl Engine {
             projections,
             sources,
             serving: Serving::default(),
-            callers: Arc::default(),
         });
         inner.router.host().queries().connect(&inner);
         Self(inner)
@@ -444,7 +442,7 @@ impl Engine {
             Some(freshness) => self.0.router.invoke_read(partition, form, invoke, freshness)?,
             None => self.0.router.invoke_with(partition, form, invoke, submission)?,
         };
-        Ok((id, receiver.counted(self.0.callers.enter())))
+        Ok((id, receiver.counted(self.0.router.callers().enter())))
     }
 
     /// Submits a one-way invocation and returns once it is durable.
@@ -526,7 +524,6 @@ impl Engine {
 
     /// Waits for the result of an invocation. Fails with [`EngineError::NotFound`] for an unknown id.
     pub async fn attach(&self, id: InvocationId) -> Result<Completion, EngineError> {
-        let _caller = self.0.callers.enter();
         let attach = || self.0.router.route_attach(self.0.router.partition(id), id);
         let first = found(id, attach().await)?;
         if !first.outcome.refused_another_caller(&[]) {
@@ -697,14 +694,14 @@ impl Engine {
         }
         let Some(failed) = InvocationId::from_bytes(&letter.row.invocation) else { return Ok(Answer::NotFound) };
         let fresh = fresh_id(failed.partition_key);
-        let order = LetterCommand {
+        let command = LetterCommand {
             service: at.service.clone(),
             seq: at.seq,
             redrive_as: Bytes::copy_from_slice(&fresh.to_bytes()),
             awakeable_token: random::awakeable_token(),
             receipt: key.map(|key| key.receipt(fresh)),
         };
-        self.propose_in(at.partition, Body::Letter(order)).await
+        self.propose_in(at.partition, Body::Letter(command)).await
     }
 
     pub async fn drop_letter(&self, at: &LetterAddress) -> Result<Answer, EngineError> {
@@ -718,7 +715,7 @@ impl Engine {
     /// Begins the wait of a stopping node for its steps.
     #[must_use]
     pub fn step_wait(&self) -> StepWait {
-        StepWait::begin(self.0.router.clone(), Arc::clone(&self.0.callers))
+        StepWait::begin(self.0.router.clone())
     }
 
     /// Makes another node finish its requests before its removal, and waits for that up to `timeout`.

@@ -466,7 +466,7 @@ impl Execution for Attempt {
                 // The code has seen every result, so a step that it still polls is needed. These calls request another
                 // poll.
                 Poll::Pending if replay.start_steps() || replay.probe_running_steps() => {}
-                Poll::Pending if replay.probe_limited_steps() => {}
+                Poll::Pending if replay.probe_limited_steps() || replay.review_for_new_rival() => {}
                 Poll::Pending => {
                     // The code is blocked until a notification, a commit or a running step wakes it.
                     let stuck = replay.stuck_in_replay().map(|failure| AttemptFailure { failure, next: None });
@@ -497,7 +497,8 @@ impl Execution for Attempt {
     }
 
     fn runs_step(&self) -> bool {
-        self.replay.borrow().runs_step()
+        let replay = self.replay.borrow();
+        replay.runs_step() || replay.has_urgent_step()
     }
 
     fn open_steps(&self) -> Option<OpenSteps> {

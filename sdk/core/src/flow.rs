@@ -294,7 +294,8 @@ impl Flow {
 
     /// Waits for `duration`. The timer survives restarts.
     pub fn sleep(&self, duration: Duration) -> Slept {
-        self.sleep_until(self.after(duration))
+        let time = self.after(duration);
+        self.begin_sleep(time, |replay, completion| replay.begin_sleep(completion, time))
     }
 
     fn after(&self, duration: Duration) -> Millis {
@@ -303,7 +304,7 @@ impl Flow {
 
     /// Waits until `time`. The timer survives restarts.
     pub fn sleep_until(&self, time: Millis) -> Slept {
-        self.begin_sleep(time, |replay, completion| replay.begin_sleep(completion, time))
+        self.begin_sleep(time, |replay, completion| replay.begin_sleep_until(completion, time))
     }
 
     fn begin_sleep(&self, time: Millis, begin: impl FnOnce(&mut Replay, u32) -> OpId) -> Slept {

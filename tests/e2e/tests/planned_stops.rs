@@ -113,14 +113,39 @@ async fn caller_of_a_stopping_member_waits_longer_than_the_drain() {
     let gate = LedgerGate::close(&cluster.ledger());
     let stopping = cluster.node(0);
     let call = stopping.ingress.json(&format!("/Order/{KEY}/charge"), 0).within(wait::PATIENCE).expect();
+    assert_eq!(answer_after_stop(&cluster, gate, call).await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn attached_caller_of_a_stopping_member_waits_longer_than_the_drain() {
+    let cluster = three_nodes(shop().env(STOP_WAIT, ENDLESS_WAIT)).await;
+    move_leader(&cluster, 1).await;
+    let gate = LedgerGate::close(&cluster.ledger());
+    let stopping = cluster.node(0);
+    let id = send(&stopping.ingress, KEY, "charge", 0).await;
+    let call = stopping.ingress.get(&format!("/restate/invocation/{id}/attach")).within(wait::PATIENCE).expect();
+    assert_eq!(answer_after_stop(&cluster, gate, call).await.status, 200);
+}
+
+/// Stops the first node during `call`, and lets the step of the order [`KEY`] end only after the drain would have.
+async fn answer_after_stop(cluster: &Cluster, gate: LedgerGate, call: impl Future<Output = Answer>) -> Answer {
+    let stopping = cluster.node(0);
     let stop = async {
         until_begun(&cluster.ledger(), KEY, 1).await;
+        wait::until("the call has arrived", || async {
+            let page = stopping.admin.get("/metrics").expect().await.text();
+            page.lines()
+                .any(|line| line == r#"abide_door_requests_in_flight{door="ingress"} 1"#)
+                .then_some(())
+                .ok_or("no request is in flight")
+        })
+        .await;
         stopping.terminate();
         // Other requests get 5 s.
         tokio::time::sleep(Duration::from_secs(7)).await;
         drop(gate);
     };
-    assert_eq!(tokio::join!(call, stop).0.status, 200);
+    tokio::join!(call, stop).0
 }
 
 #[tokio::test]

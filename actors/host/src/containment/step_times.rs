@@ -31,7 +31,9 @@ const AGE_FACTOR: u32 = 4;
 /// The time that a stopping node grants to new work.
 #[derive(Clone, Copy, Debug)]
 pub struct TimeLeft {
-    /// Longer steps are postponed.
+    /// The time until the node interrupts its steps.
+    pub at_most: Duration,
+    /// Longer steps are postponed, unless a timeout is running for them.
     pub for_steps: Duration,
     /// Calls of handlers with longer steps are refused.
     pub for_calls: Duration,
@@ -78,6 +80,7 @@ struct StepKind {
     running: BTreeMap<u64, Instant>,
     started: u64,
     is_postponed: bool,
+    cannot_finish: bool,
 }
 
 impl StepTimes {
@@ -109,6 +112,7 @@ impl StepTimes {
             handler.refuses_calls = false;
             for kind in handler.kinds.values_mut() {
                 kind.is_postponed = kind.needs_more_than(left.for_steps, now);
+                kind.cannot_finish = kind.needs_more_than(left.at_most, now);
                 // Most calls never reach a rare step.
                 let is_common = 2 * kind.started >= most_started;
                 handler.refuses_calls |= is_common && kind.needs_more_than(left.for_calls, now);
@@ -200,6 +204,12 @@ impl AttemptMonitor {
     fn times(&self) -> &StepTimes {
         self.containment.step_times()
     }
+
+    /// Returns `false` unless the node stops and has seen such a step.
+    fn check_kind(&self, name: &str, condition: impl FnOnce(&StepKind) -> bool) -> bool {
+        let check = |handler: &HandlerSteps| handler.kinds.get(&handler.kind_of(name)).is_some_and(condition);
+        self.times().is_stopping() && self.times().check(self.group, check)
+    }
 }
 
 impl StepMonitor for AttemptMonitor {
@@ -230,9 +240,11 @@ impl StepMonitor for AttemptMonitor {
     }
 
     fn has_time_for(&self, name: &str) -> bool {
-        let is_postponed =
-            |handler: &HandlerSteps| handler.kinds.get(&handler.kind_of(name)).is_some_and(|kind| kind.is_postponed);
-        !self.is_stopping() || !self.times().check(self.group, is_postponed)
+        !self.check_kind(name, |kind| kind.is_postponed)
+    }
+
+    fn can_finish(&self, name: &str) -> bool {
+        !self.check_kind(name, |kind| kind.cannot_finish)
     }
 
     fn is_stopping(&self) -> bool {
@@ -269,7 +281,7 @@ mod tests {
 
     fn restrict(monitor: &AttemptMonitor, seconds: u64) -> AwaitedSteps {
         let left = Duration::from_secs(seconds);
-        monitor.times().restrict(TimeLeft { for_steps: left, for_calls: left })
+        monitor.times().restrict(TimeLeft { at_most: left, for_steps: left, for_calls: left })
     }
 
     #[tokio::test(start_paused = true)]

@@ -32,7 +32,7 @@ use crate::cluster::wire::{Forwarded, InvocationRef, PeerRequest, PeerResponse, 
 use crate::cluster::{Cluster, RequestFailure, Route};
 use crate::driver::{DriverHandle, Query, SendCopy};
 use crate::random;
-use crate::request::{Accepted, EngineError, Freshness, Pending, ResultReceiver};
+use crate::request::{Accepted, EngineError, Freshness, Pending, ResultReceiver, WaitingCallers};
 
 /// Effectively unlimited, because a call takes as long as its handler.
 const CALL_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -81,6 +81,7 @@ struct RouterInner {
     partitions: u32,
     cluster: Cluster,
     peers: Option<PeerAccess>,
+    callers: WaitingCallers,
     #[cfg(feature = "testing")]
     broken_rules: rule::BrokenRules,
 }
@@ -101,6 +102,7 @@ impl RequestRouter {
             partitions,
             cluster,
             peers,
+            callers: WaitingCallers::default(),
             #[cfg(feature = "testing")]
             broken_rules: rule::BrokenRules::default(),
         }))
@@ -134,6 +136,10 @@ impl RequestRouter {
     /// Returns `None` for a node that can have no peers.
     pub(super) fn peers(&self) -> Option<&PeerAccess> {
         self.0.peers.as_ref()
+    }
+
+    pub(super) fn callers(&self) -> &WaitingCallers {
+        &self.0.callers
     }
 
     pub(super) fn partitions(&self) -> u32 {
@@ -486,6 +492,7 @@ impl RequestRouter {
     }
 
     pub(super) async fn route_attach(&self, partition: PartitionId, id: InvocationId) -> Result<Completion, Refusal> {
+        let _caller = self.0.callers.enter();
         self.route(partition, RetryEffect::Wait, move |router, route, _| {
             Box::pin(async move {
                 match route {

@@ -1,7 +1,6 @@
 //! Lets the running steps and the waiting callers of a stopping node finish (decision 0043).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::Refusal;
@@ -15,7 +14,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::route::RequestRouter;
 use crate::cluster::Route;
 use crate::driver::{StopPhase, StopReport};
-use crate::request::WaitingCallers;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time after which the log first names the awaited work. Most stops end sooner.
@@ -38,14 +36,13 @@ pub enum StopRole {
 /// The wait of a stopping node. The caller bounds each method by dropping its future.
 pub struct StepWait {
     router: RequestRouter,
-    callers: Arc<WaitingCallers>,
 }
 
 impl StepWait {
     /// Asks the peers that stop at the same time to stay, because the results of the steps need a quorum.
-    pub(super) fn begin(router: RequestRouter, callers: Arc<WaitingCallers>) -> Self {
+    pub(super) fn begin(router: RequestRouter) -> Self {
         router.cluster().set_awaits_steps(true);
-        Self { router, callers }
+        Self { router }
     }
 
     /// Returns whether this node still leads a partition, because that has no successor.
@@ -61,28 +58,32 @@ impl StepWait {
     #[boxed]
     pub async fn finish_work(&self, role: StopRole, deadline: Instant) {
         self.step_times().mark(self.leads_any());
-        let time_left = || deadline.saturating_duration_since(Instant::now()).max(SHORT_STEP_TIME);
+        let callers = self.router.callers();
         let mut notice = WaitNotice::new(deadline);
 
-        // The node stays for its running steps anyway, so new work may use that time.
-        while role == StopRole::Serving {
-            let for_calls = (time_left() / STEPS_PER_CALL).max(SHORT_STEP_TIME);
-            let steps = self.step_times().restrict(TimeLeft { for_steps: time_left(), for_calls });
-            if !steps.has_marked {
+        // The node stays for this work anyway, so new work may use that time.
+        callers.close_group();
+        loop {
+            let left = time_until(deadline);
+            let for_calls = (left / STEPS_PER_CALL).max(SHORT_STEP_TIME);
+            let steps = self.step_times().restrict(TimeLeft { at_most: left, for_steps: left, for_calls });
+            let awaits_steps = role == StopRole::Serving && steps.has_marked;
+            if !awaits_steps && callers.count() == 0 {
                 break;
             }
-            notice.pause(steps.handlers, 0).await;
+            notice.pause(steps.handlers, callers.count()).await;
         }
 
-        // The flows of the accepted calls still need their steps.
-        self.callers.close();
-        while let callers @ 1.. = self.callers.count() {
-            let steps = self.step_times().restrict(TimeLeft { for_steps: time_left(), for_calls: SHORT_STEP_TIME });
-            notice.pause(steps.handlers, callers).await;
+        // The calls that were accepted meanwhile still need their steps.
+        callers.close_group();
+        while callers.count() > 0 {
+            let left = time_until(deadline);
+            let left = TimeLeft { at_most: left, for_steps: left, for_calls: SHORT_STEP_TIME };
+            notice.pause(self.step_times().restrict(left).handlers, callers.count()).await;
         }
 
         loop {
-            let steps = self.allow_only_short_steps();
+            let steps = self.allow_only_short_steps(deadline);
             let draining = self.request(StopPhase::Serve).await.unfinished;
             if steps.handlers.is_empty() && draining.is_empty() {
                 return;
@@ -92,8 +93,9 @@ impl StepWait {
     }
 
     /// Postpones all steps that would prolong the stop. Call it if [`StepWait::finish_work`] has not ended by itself.
-    pub fn allow_only_short_steps(&self) -> AwaitedSteps {
-        self.step_times().restrict(TimeLeft { for_steps: SHORT_STEP_TIME, for_calls: SHORT_STEP_TIME })
+    pub fn allow_only_short_steps(&self, deadline: Instant) -> AwaitedSteps {
+        let left = TimeLeft { at_most: time_until(deadline), for_steps: SHORT_STEP_TIME, for_calls: SHORT_STEP_TIME };
+        self.step_times().restrict(left)
     }
 
     /// Drains all attempts, and waits until the results of their steps have committed.
@@ -101,6 +103,7 @@ impl StepWait {
     pub async fn finish_steps(&self, deadline: Instant) {
         let mut notice = WaitNotice::new(deadline);
         loop {
+            self.allow_only_short_steps(deadline);
             let unfinished = self.request(StopPhase::Drain).await.unfinished;
             if unfinished.is_empty() {
                 return self.router.cluster().set_awaits_steps(false);
@@ -154,6 +157,11 @@ impl StepWait {
         }
         all
     }
+}
+
+/// Short steps may start even at the deadline, because their callers get some further seconds.
+fn time_until(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now()).max(SHORT_STEP_TIME)
 }
 
 /// Names the awaited work in the log at intervals.

@@ -1,13 +1,17 @@
 //! Counts the callers that wait for a result, so that a stopping node can answer them first.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// A stop waits for two groups of callers: those that it finds, and those that arrive while it waits for them.
+const GROUPS: usize = 2;
 
 #[derive(Default)]
 pub(crate) struct WaitingCallers {
-    /// Each counted caller holds a clone.
-    token: Arc<()>,
-    is_closed: AtomicBool,
+    /// Each caller holds a clone of its group's token.
+    tokens: [Arc<()>; GROUPS],
+    /// The number of groups that accept no further callers.
+    closed: AtomicUsize,
 }
 
 /// Counts as a waiting caller until it is dropped.
@@ -19,16 +23,18 @@ pub(crate) struct WaitingCaller {
 impl WaitingCallers {
     #[inline]
     pub(crate) fn enter(&self) -> WaitingCaller {
-        let is_counted = !self.is_closed.load(Ordering::Relaxed);
-        WaitingCaller { _token: is_counted.then(|| Arc::clone(&self.token)) }
+        let group = self.closed.load(Ordering::Relaxed);
+        WaitingCaller { _token: self.tokens.get(group).cloned() }
     }
 
-    /// Counts no later callers. A node under load would otherwise always have some.
-    pub(crate) fn close(&self) {
-        self.is_closed.store(true, Ordering::Relaxed);
+    /// Puts later callers into the next group, if there is one. A node under load would otherwise always have callers.
+    pub(crate) fn close_group(&self) {
+        self.closed.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Returns the number of callers in the closed groups.
     pub(crate) fn count(&self) -> usize {
-        Arc::strong_count(&self.token) - 1
+        let closed = self.tokens.iter().take(self.closed.load(Ordering::Relaxed));
+        closed.map(|token| Arc::strong_count(token) - 1).sum()
     }
 }

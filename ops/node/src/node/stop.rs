@@ -106,7 +106,7 @@ impl Node {
                 () = save_meanwhile => {}
             }
 
-            steps.allow_only_short_steps();
+            steps.allow_only_short_steps(deadline);
             self.stop.request();
             if let Some(backups) = self.backups.as_ref().filter(|_| last_cut.is_none()) {
                 backups.stop_early();

@@ -126,6 +126,15 @@ impl Parcel {
         Ok(())
     }
 
+    /// Runs steps one after the other, each within a timeout that a restart would use up.
+    async fn sort(&mut self, cx: &mut Flow, step_ms: u64) -> Result<(), Terminal> {
+        for bin in 0..6 {
+            limited_step(cx, Deadline::TimeoutOfEach, bin, Duration::from_millis(step_ms)).await?;
+        }
+        self.is_done = true;
+        Ok(())
+    }
+
     fn is_done(&self, _cx: &Read) -> bool {
         self.is_done
     }
@@ -321,6 +330,28 @@ fn single_node_with_endless_steps_stops_after_those_that_it_has() {
         let client = restart(cluster).await;
         sleep(60 * SECOND).await;
         assert!(is_done(&client, "a").await);
+        assert_none_repeated();
+    });
+}
+
+#[test]
+fn timeouts_of_steps_that_never_began_outlast_a_slow_restart() {
+    on_single_node(async |cluster| {
+        let client = client_of(cluster).await;
+        // The flows start at many moments, so that the stop meets some between a timeout and its step.
+        let keys: Vec<_> = (0..60).map(|number| number.to_string()).collect();
+        for (number, key) in keys.iter().enumerate() {
+            let step_ms = if number % 2 == 0 { 100 } else { 2_000 };
+            client.object::<Parcel>(key).sort(step_ms).send().await.unwrap();
+            sleep(Duration::from_millis(if number < 20 { 100 } else { 1 })).await;
+        }
+        cluster.stop(0, STOP_WAIT).await;
+        sleep(60 * SECOND).await;
+        let client = restart(cluster).await;
+        sleep(15 * SECOND).await;
+        for key in &keys {
+            assert!(is_done(&client, key).await, "{key}");
+        }
         assert_none_repeated();
     });
 }

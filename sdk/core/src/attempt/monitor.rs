@@ -20,8 +20,11 @@ pub trait StepMonitor {
 
     fn ended(&self, run: StepRun);
 
-    /// Returns `false` if the node stops, and the step is unlikely to end in the remaining time.
+    /// Returns `false` if the node stops, and does not want to wait for such a step.
     fn has_time_for(&self, name: &str) -> bool;
+
+    /// Returns `false` if the step is unlikely to end even if the node waits for as long as it may.
+    fn can_finish(&self, name: &str) -> bool;
 
     fn is_stopping(&self) -> bool;
 

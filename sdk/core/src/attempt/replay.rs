@@ -463,6 +463,14 @@ impl Replay {
         op
     }
 
+    /// Like [`Replay::begin_sleep`], for a time that the code has chosen. No postponed step moves it.
+    pub(crate) fn begin_sleep_until(&mut self, completion: u32, time: Millis) -> OpId {
+        let timer = Timer { is_movable: false, ..self.timer(completion, time) };
+        let op = self.begin_completion(completion);
+        self.ops.set_timer(op, timer);
+        op
+    }
+
     /// Like [`Replay::begin_sleep`], for the sleep of a timeout.
     pub(crate) fn begin_timeout(&mut self, completion: u32, time: Millis) -> OpId {
         let timer = self.timer(completion, time);
@@ -478,7 +486,7 @@ impl Replay {
         let recorded = place.and_then(|place| self.journal.peek(place)?.ok());
         let sleep = recorded.and_then(|command| command.message.decode::<Sleep>().ok());
         let due = sleep.map_or(time, |sleep| Millis(sleep.wake_up_time));
-        Timer { due, is_replayed: place.is_some(), spare_until: None }
+        Timer { due, is_movable: place.is_none(), is_raced: false, spare_until: None }
     }
 
     pub(crate) fn begin_signal(&mut self, signal: SignalId) -> OpId {
@@ -511,6 +519,7 @@ impl Replay {
         if self.object_borrow.is_some() {
             self.check_wait_in_borrow(id);
         }
+        self.note_rival(id);
         let (order, result) = self.ops.poll(id, waker)?;
         self.mistakes.is_at_rest = false;
         self.permits.live.completed(id, result.is_ok());

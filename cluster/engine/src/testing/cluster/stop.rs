@@ -28,7 +28,7 @@ async fn wind_down(engine: Engine, wait: Duration) {
     let deadline = Instant::now() + wait;
     let role = if steps.leads_any() { StopRole::Serving } else { StopRole::Closed };
     let _ = timeout_at(deadline, steps.finish_work(role, deadline)).await;
-    steps.allow_only_short_steps();
+    steps.allow_only_short_steps(deadline);
     let _ = timeout_at(deadline, steps.finish_steps(deadline)).await;
     let _ = timeout_at(deadline, steps.stay_for_peers()).await;
     steps.end().await;

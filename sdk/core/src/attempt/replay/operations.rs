@@ -126,10 +126,14 @@ impl Operations {
         self.ops.get_mut(&id).filter(|op| op.result.is_none())?.timer.as_mut()
     }
 
-    /// Iterates over the sleeps without a result, apart from those of timeouts.
-    pub(super) fn pending_sleeps(&self) -> impl Iterator<Item = OpId> {
-        let is_pending_sleep = |op: &Op| op.kind != OpKind::Timeout && op.timer.is_some() && op.result.is_none();
-        self.ops.iter().filter(move |(_, op)| is_pending_sleep(op)).map(|(id, _)| *id)
+    /// Iterates over the pending sleeps that take part in a race, apart from those of timeouts.
+    pub(super) fn raced_sleeps(&self) -> impl Iterator<Item = OpId> {
+        let is_raced = |op: &Op| op.kind != OpKind::Timeout && op.timer.is_some_and(|timer| timer.is_raced);
+        self.ops.iter().filter(move |(_, op)| op.result.is_none() && is_raced(op)).map(|(id, _)| *id)
+    }
+
+    pub(super) fn next_op(&self) -> OpId {
+        self.next_op
     }
 
     pub(super) fn add_child(&mut self, id_op: OpId, result: u32) {

@@ -8,8 +8,9 @@
 //! | is not in the journal yet | the whole postponement, by which it fires later |
 //! | is in the journal | one part in [`SPARE_DIVISOR`] of its remaining time |
 //!
-//! The timers of a step are the timeouts around it. Inside a race, all pending sleeps count too, because any of them
-//! may be its rival.
+//! Before a restart, a step could wait for minutes. A step under a journaled timer then starts at once if it can finish.
+//!
+//! The timers of a step are the timeouts around it. Inside a race, all sleeps that take part in races count too.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -27,15 +28,29 @@ use crate::attempt::monitor::{REVIEW_INTERVAL, StepMonitor};
 const SPARE_DIVISOR: u64 = 20;
 /// The shortest first postponement, in ms. It applies if the node does not wait for steps at a stop.
 const PERIOD_MS_MIN: u64 = 5_000;
+/// Time that a node has for its restart before the timeouts of postponed steps run, in ms.
+const RESTART_MS: u64 = 10 * 60 * 1_000;
 
 /// The operation of a sleep or a timeout.
 #[derive(Clone, Copy)]
 pub(super) struct Timer {
     pub(super) due: Millis,
-    /// Whether an earlier attempt has journaled it.
-    pub(super) is_replayed: bool,
+    /// Whether the code has asked for a duration, and no earlier attempt has journaled the timer.
+    pub(super) is_movable: bool,
+    /// Whether the code has polled it inside a race.
+    pub(super) is_raced: bool,
     /// The time until which its steps may wait. The first postponement sets it.
     pub(super) spare_until: Option<Millis>,
+}
+
+/// The time for which the timers of a step let it wait.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum SpareTime {
+    None,
+    /// At least until the next review.
+    Brief,
+    /// Until the end of the postponement.
+    Ample,
 }
 
 /// A combinator that may drop the code which it is polling.
@@ -50,6 +65,10 @@ pub(super) struct Postponements {
     pub(super) monitor: Option<Rc<dyn StepMonitor>>,
     /// Set once the attempt must end.
     drain_mode: Option<DrainMode>,
+    /// The first operation that began after the attempt had to end.
+    first_while_draining: OpId,
+    /// Whether a sleep has joined a race after a step was postponed, so that it may have to move.
+    has_new_rival: bool,
     /// The combinators around the code that is being polled, outermost first.
     contests: Vec<Contest>,
     /// Whether a step has been postponed since the steps were last woken.
@@ -61,6 +80,7 @@ pub(super) struct Postponements {
     ends: BTreeMap<u32, Millis>,
     period_end: Millis,
     period_ms: u64,
+    restart_end: Option<Millis>,
     /// The blocking steps, by completion id.
     pub(super) jobs: BTreeMap<u32, Arc<JobState>>,
 }
@@ -81,12 +101,19 @@ impl Postponements {
             return *end;
         }
         if now >= self.period_end {
-            let step_ms = self.monitor.as_ref().map_or(0, |monitor| Millis::of(monitor.step_time_max()));
-            self.period_ms = self.period_ms.saturating_mul(2).max(step_ms).max(PERIOD_MS_MIN);
+            self.period_ms = self.period_ms.saturating_mul(2).max(self.step_ms_max()).max(PERIOD_MS_MIN);
             self.period_end = now.plus(self.period_ms);
         }
         self.ends.insert(completion, self.period_end);
         self.period_end
+    }
+
+    fn step_ms_max(&self) -> u64 {
+        self.monitor.as_ref().map_or(0, |monitor| Millis::of(monitor.step_time_max()))
+    }
+
+    fn awaits_restart(&self) -> bool {
+        self.monitor.as_ref().is_some_and(|monitor| monitor.awaits_restart())
     }
 }
 
@@ -96,6 +123,9 @@ impl Replay {
     }
 
     pub(in crate::attempt) fn wind_down(&mut self, drain_mode: DrainMode) {
+        if self.postponed.drain_mode.is_none() {
+            self.postponed.first_while_draining = self.ops.next_op();
+        }
         if self.postponed.drain_mode.replace(drain_mode) != Some(drain_mode) {
             self.review_steps();
         }
@@ -107,6 +137,30 @@ impl Replay {
 
     pub(crate) fn leave_contest(&mut self) {
         self.postponed.contests.pop();
+    }
+
+    /// Records a poll of the pending operation `op`.
+    #[inline]
+    pub(super) fn note_rival(&mut self, op: OpId) {
+        let is_in_race = self.postponed.contests.iter().any(|contest| matches!(contest, Contest::Race));
+        if is_in_race && let Some(timer) = self.ops.pending_timer(op) {
+            let is_new = !std::mem::replace(&mut timer.is_raced, true);
+            self.postponed.has_new_rival |= is_new && self.postponed.has_any;
+        }
+    }
+
+    /// Returns whether to poll again, because a postponed step was polled before the sleep that it races.
+    pub(in crate::attempt) fn review_for_new_rival(&mut self) -> bool {
+        let has_new_rival = std::mem::take(&mut self.postponed.has_new_rival);
+        if has_new_rival {
+            self.review_steps();
+        }
+        has_new_rival
+    }
+
+    /// Returns whether a step waits only for a commit, and may have to start before the restart.
+    pub(in crate::attempt) fn has_urgent_step(&self) -> bool {
+        self.postponed.drain_mode.is_some() && self.steps.is_start_requested() && self.postponed.awaits_restart()
     }
 
     /// Returns whether a step is postponed, or waits for a thread.
@@ -128,30 +182,44 @@ impl Replay {
         if has_time && self.postponed.drain_mode.is_none() {
             return false;
         }
-        let must_wait = self.must_wait(completion, has_time);
+        let must_wait = if self.postponed.has_left_running_steps && !self.must_end_now() {
+            false
+        } else if self.postponed.awaits_restart() {
+            self.must_wait_for_restart(completion, name)
+        } else {
+            self.must_wait_for_successor(completion, has_time)
+        };
         self.postponed.has_any |= must_wait;
         must_wait
     }
 
-    fn must_wait(&mut self, completion: u32, has_time: bool) -> bool {
-        let now = self.now();
+    fn must_wait_for_successor(&mut self, completion: u32, has_time: bool) -> bool {
+        // The next attempt starts the step in a moment.
         if self.must_end_now() {
-            // The next attempt starts the step. That takes a moment, unless the node has to restart first.
-            if self.postponed.monitor.as_ref().is_some_and(|monitor| monitor.awaits_restart()) {
-                let end = self.postponed.end_of(completion, now);
-                self.timers_spare_time(now, end);
-            }
             return true;
         }
-        if self.postponed.has_left_running_steps {
-            return false;
-        }
-
+        let now = self.now();
         let end = self.postponed.end_of(completion, now);
         if has_time && now >= end {
             return false;
         }
-        self.timers_spare_time(now, end)
+        self.spare_time(now, end) > SpareTime::None
+    }
+
+    fn must_wait_for_restart(&mut self, completion: u32, name: &str) -> bool {
+        let now = self.now();
+        let wait_ms = self.postponed.step_ms_max() + RESTART_MS;
+        let end = *self.postponed.restart_end.get_or_insert(now.plus(wait_ms));
+        let spare = self.spare_time(now, end);
+        let can_finish = self.postponed.monitor.as_ref().is_some_and(|monitor| monitor.can_finish(name));
+        if spare == SpareTime::Ample || !can_finish || self.postponed.drain_mode == Some(DrainMode::Now) {
+            return true;
+        }
+
+        // A timer is running. Once the attempt drains, the ports are closed, so a loop of such steps must not go on.
+        let op = self.ops.pending_on(&NotificationId::Completion(completion));
+        let is_late = self.postponed.drain_mode.is_some() && op >= Some(self.postponed.first_while_draining);
+        is_late && (spare == SpareTime::Brief || self.must_end_now())
     }
 
     /// Returns whether the attempt drains, and has no step left to wait for.
@@ -169,22 +237,23 @@ impl Replay {
         self.steps.running_ids().any(has_started)
     }
 
-    /// Returns whether all timers of the current step can wait until the next review. New ones wait until `end`.
-    fn timers_spare_time(&mut self, now: Millis, end: Millis) -> bool {
+    /// Returns the least spare time among the timers of the current step. New ones move, so that it can wait until `end`.
+    fn spare_time(&mut self, now: Millis, end: Millis) -> SpareTime {
         let mut timers = Vec::new();
         for contest in &self.postponed.contests {
             match contest {
                 Contest::Timeout(op) => timers.push(*op),
-                Contest::Race => timers.extend(self.ops.pending_sleeps()),
+                Contest::Race => timers.extend(self.ops.raced_sleeps()),
             }
         }
 
         let next_review = now.plus(Millis::of(REVIEW_INTERVAL));
-        let mut can_wait = true;
-        for op in timers {
-            can_wait &= self.spare_until(op, now, end).is_none_or(|until| next_review < until);
+        let earliest = timers.into_iter().filter_map(|op| self.spare_until(op, now, end)).min();
+        match earliest {
+            Some(until) if until <= next_review => SpareTime::None,
+            Some(until) if until < end => SpareTime::Brief,
+            _ => SpareTime::Ample,
         }
-        can_wait
     }
 
     /// Returns the end of a timer's spare time, or `None` if `op` is no pending timer.
@@ -193,7 +262,7 @@ impl Replay {
         let timer = self.ops.pending_timer(op)?;
         if timer.spare_until.is_none() {
             let later = timer.due.plus(end.0.saturating_sub(now.0));
-            if !timer.is_replayed && self.outgoing.move_sleep(completion, later) {
+            if timer.is_movable && self.outgoing.move_sleep(completion, later) {
                 timer.due = later;
                 timer.spare_until = Some(end);
             } else {
