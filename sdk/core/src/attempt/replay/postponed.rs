@@ -28,6 +28,8 @@ use crate::attempt::monitor::{REVIEW_INTERVAL, StepMonitor};
 const SPARE_DIVISOR: u64 = 20;
 /// The shortest first postponement, in ms. It applies if the node does not wait for steps at a stop.
 const PERIOD_MS_MIN: u64 = 5_000;
+/// Time that the next leader has for its start before the timeouts of postponed steps run, in ms.
+const HANDOVER_MS: u64 = 5_000;
 /// Time that a node has for its restart before the timeouts of postponed steps run, in ms.
 const RESTART_MS: u64 = 10 * 60 * 1_000;
 
@@ -194,11 +196,12 @@ impl Replay {
     }
 
     fn must_wait_for_successor(&mut self, completion: u32, has_time: bool) -> bool {
-        // The next attempt starts the step in a moment.
+        let now = self.now();
         if self.must_end_now() {
+            // The next attempt starts the step. Only the move of the leader may still delay it.
+            self.spare_time(now, now.plus(HANDOVER_MS));
             return true;
         }
-        let now = self.now();
         let end = self.postponed.end_of(completion, now);
         if has_time && now >= end {
             return false;
