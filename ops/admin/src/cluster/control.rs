@@ -9,7 +9,7 @@ use abide_engine::health::Health;
 use abide_engine::membership::controller::send_group_change;
 use abide_engine::request::EngineError;
 use abide_engine::transport::Transport;
-use abide_model::command::{Body as Order, MetaAction, MetaCommand};
+use abide_model::command::{Body, MetaAction, MetaCommand};
 use abide_model::effect::Answer;
 use abide_model::id::{NodeId, PartitionId};
 
@@ -29,6 +29,10 @@ pub(crate) trait ClusterControl: Clone + Send + Sync + 'static {
     fn change_group(&self, leader: NodeId, change: GroupChange);
     /// Makes a node close its ingress, and waits until its requests in flight have ended.
     fn request_leave(&self, node: NodeId) -> impl Future<Output = ()> + Send;
+    /// Waits until another node has reported that this one is removed.
+    fn own_removal(&self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
 }
 
 #[derive(Clone)]
@@ -48,11 +52,15 @@ impl ClusterControl for NodeControl {
     }
 
     fn propose(&self, action: MetaAction) -> impl Future<Output = Result<Answer, EngineError>> + Send {
-        self.engine.propose_in(PartitionId::META, Order::Meta(MetaCommand::new(action)))
+        self.engine.propose_in(PartitionId::META, Body::Meta(MetaCommand::new(action)))
     }
 
     fn change_group(&self, leader: NodeId, change: GroupChange) {
         send_group_change(&self.engine, &self.transport, leader, change);
+    }
+
+    async fn own_removal(&self) {
+        self.health.removed().await;
     }
 
     async fn request_leave(&self, node: NodeId) {

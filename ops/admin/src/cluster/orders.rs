@@ -17,13 +17,13 @@ use super::control::ClusterControl;
 use abide_engine::cluster::Cluster;
 use abide_engine::request::EngineError;
 
-/// The time to wait for an order to take effect on this node, which may lag behind the leader.
+/// The time to wait for a command to take effect on this node, which may lag behind the leader.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The maximum number of attempts while an order's outcome is unknown. All orders are idempotent.
+/// The maximum number of attempts while a command's outcome is unknown. All commands are idempotent.
 const ATTEMPTS: usize = 3;
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-/// Sends an order and waits until this node's tables reflect it, so that the next read sees the change.
+/// Sends a command and waits until this node's tables reflect it, so that the next read sees the change.
 pub(super) async fn apply<H: ClusterControl>(
     control: &H,
     action: MetaAction,

@@ -69,7 +69,13 @@ async fn remove<H: ClusterControl>(
     } else {
         set_state(&control, node, NodeState::Removed).await?;
     }
-    Ok(answer::json(&details(&ClusterView::of(control.cluster()), node)))
+
+    // The tables of a node that has removed itself may never show that.
+    let mut removed = details(&ClusterView::of(control.cluster()), node);
+    removed.node.state = Some(abide_api::NodeState::Removed);
+    removed.left = None;
+    removed.note = None;
+    Ok(answer::json(&removed))
 }
 
 /// Removes an empty node after its requests in flight have ended. The other nodes refuse a removed node, so those
@@ -89,7 +95,12 @@ async fn remove_running<H: ClusterControl>(control: H, node: NodeId) -> Result<(
         () = control.request_leave(node) => {}
         () = until_dead => {}
     }
-    set_state(&control, node, NodeState::Removed).await
+
+    // A node that removes itself may receive no answer, because the others refuse it from then on.
+    tokio::select! {
+        result = set_state(&control, node, NodeState::Removed) => result,
+        () = control.own_removal(), if node == control.cluster().node() => Ok(()),
+    }
 }
 
 /// Returns the view once a node without placements counts as empty, or after [`SETTLE_TIME`].

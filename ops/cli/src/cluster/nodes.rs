@@ -167,7 +167,7 @@ fn left(NodeDetails { node, left, note }: &NodeDetails) -> String {
 fn drained(details: &NodeDetails, style: &Style) -> String {
     let id = clean(&details.node.id);
     if details.node.state == Some(NodeState::Draining) && is_empty(&details.node) {
-        let how = format!("Stop it, and remove it with `abide cluster nodes remove {id}`.");
+        let how = format!("Remove it with `abide cluster nodes remove {id}`. It then finishes its requests and exits.");
         return format!("{id} is empty\n{}\n", style.paint(Tone::Faint, &how));
     }
     format!("{id} is draining\n{}\n", style.paint(Tone::Faint, &left(details)))
