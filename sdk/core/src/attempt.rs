@@ -424,6 +424,9 @@ impl Attempt {
 
 impl Execution for Attempt {
     fn poll(&mut self, cx: &mut Context<'_>) -> Progress {
+        if self.replay.borrow().is_parked() {
+            return Progress::Pending { messages: Vec::new(), waiting: None };
+        }
         let Some(mut future) = self.future.take_if(|_| !self.replay.borrow().is_held()) else {
             return Progress::Pending { messages: self.replay.borrow_mut().flush_held(), waiting: None };
         };
@@ -477,6 +480,7 @@ impl Execution for Attempt {
                         return Progress::Failed { messages, failure, next };
                     }
                     replay.send_withdrawals();
+                    replay.park_if_idle();
                     let messages = replay.flush();
                     let waiting = replay.waiting();
                     replay.come_to_rest(waiting.is_some());

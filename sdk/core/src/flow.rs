@@ -501,6 +501,9 @@ impl Flow {
 
     /// Waits for `future`, but no longer than `duration`; then `future` is dropped. A cancellation interrupts `future`,
     /// which may clean up within the same time.
+    ///
+    /// A deploy can lengthen the timeout, if it postpones a step of `future` while another step of the flow runs. For a
+    /// hard deadline, race against [`Flow::sleep_until`].
     pub fn timeout<A: IntoFuture>(&self, duration: Duration, future: A) -> Timeout<A::IntoFuture> {
         let future = future.into_future();
         let time = self.after(duration);

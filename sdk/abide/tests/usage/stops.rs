@@ -135,6 +135,18 @@ impl Parcel {
         Ok(())
     }
 
+    /// Gives up on a signature that has not arrived 20 s after the first attempt to deliver.
+    async fn deliver(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        let shared: &Flow = cx;
+        limited_step(shared, Deadline::None, 0, 4 * SECOND).await?;
+        let signature = async {
+            limited_step(shared, Deadline::None, 1, 4 * SECOND).await?;
+            shared.signal::<()>("signature").await
+        };
+        self.is_done = shared.timeout(20 * SECOND, signature).await.is_err();
+        Ok(())
+    }
+
     fn is_done(&self, _cx: &Read) -> bool {
         self.is_done
     }
@@ -353,5 +365,22 @@ fn timeouts_of_steps_that_never_began_outlast_a_slow_restart() {
             assert!(is_done(&client, key).await, "{key}");
         }
         assert_none_repeated();
+    });
+}
+
+#[test]
+fn deadline_around_a_postponed_step_and_a_signal_keeps_its_length() {
+    on_single_node(async |cluster| {
+        client_of(cluster).await.object::<Parcel>("a").deliver().send().await.unwrap();
+        sleep(SECOND).await;
+        cluster.stop(0, STOP_WAIT).await;
+        assert_eq!(begun(), 1, "the second step is postponed");
+        sleep(60 * SECOND).await;
+
+        let client = restart(cluster).await;
+        sleep(10 * SECOND).await;
+        assert!(!is_done(&client, "a").await);
+        sleep(10 * SECOND).await;
+        assert!(is_done(&client, "a").await);
     });
 }

@@ -8,6 +8,9 @@
 //! | is not in the journal yet | the whole postponement, by which it fires later |
 //! | is in the journal | one part in [`SPARE_DIVISOR`] of its remaining time |
 //!
+//! A later timeout would also extend the waits that follow the step inside it. If no step runs, the attempt therefore
+//! takes the moved timers back and *parks*: it runs no further code, and the next attempt begins them anew.
+//!
 //! Before a restart, a step could wait for minutes. A step under a journaled timer then starts at once if it can finish.
 //!
 //! The timers of a step are the timeouts around it. Inside a race, all sleeps that take part in races count too.
@@ -83,6 +86,9 @@ pub(super) struct Postponements {
     period_end: Millis,
     period_ms: u64,
     restart_end: Option<Millis>,
+    /// The completion ids of the timers that have moved since the last flush.
+    moved: Vec<u32>,
+    is_parked: bool,
     /// The blocking steps, by completion id.
     pub(super) jobs: BTreeMap<u32, Arc<JobState>>,
 }
@@ -165,6 +171,26 @@ impl Replay {
         self.postponed.drain_mode.is_some() && self.steps.is_start_requested() && self.postponed.awaits_restart()
     }
 
+    /// Takes back the moved timers and the commands after them, if the attempt has nothing else to do. The journal then
+    /// looks as after a crash before those timers. Call it before the flush of a poll that leaves the code pending.
+    #[inline]
+    pub(in crate::attempt) fn park_if_idle(&mut self) {
+        if self.postponed.moved.is_empty() {
+            return;
+        }
+        let moved = std::mem::take(&mut self.postponed.moved);
+        let is_busy = self.runs_step() || self.steps.is_start_requested() || !self.postponed.jobs.is_empty();
+        // A result may arrive for another part of the flow, unless the attempt is about to end.
+        let may_wake = self.postponed.drain_mode.is_none() && self.ops.awaits_more_than_steps();
+        if self.postponed.has_any && !is_busy && !may_wake {
+            self.postponed.is_parked = self.outgoing.take_back_sleeps(&moved);
+        }
+    }
+
+    pub(in crate::attempt) fn is_parked(&self) -> bool {
+        self.postponed.is_parked
+    }
+
     /// Returns whether a step is postponed, or waits for a thread.
     pub(in crate::attempt) fn has_waiting_steps(&self) -> bool {
         self.postponed.has_any || self.postponed.jobs.values().any(|job| !job.has_started())
@@ -172,7 +198,7 @@ impl Replay {
 
     /// Makes the next poll decide anew on each waiting step.
     pub(in crate::attempt) fn review_steps(&mut self) {
-        if self.has_waiting_steps() {
+        if self.has_waiting_steps() && !self.is_parked() {
             self.postponed.has_any = false;
             self.ops.wake_steps();
         }
@@ -199,7 +225,7 @@ impl Replay {
         let now = self.now();
         if self.must_end_now() {
             // The next attempt starts the step. Only the move of the leader may still delay it.
-            self.spare_time(now, now.plus(HANDOVER_MS));
+            self.spare_time(now, now);
             return true;
         }
         let end = self.postponed.end_of(completion, now);
@@ -264,8 +290,9 @@ impl Replay {
         let &NotificationId::Completion(completion) = self.ops.notification_of(op)? else { return None };
         let timer = self.ops.pending_timer(op)?;
         if timer.spare_until.is_none() {
-            let later = timer.due.plus(end.0.saturating_sub(now.0));
+            let later = timer.due.plus(end.0.saturating_sub(now.0) + HANDOVER_MS);
             if timer.is_movable && self.outgoing.move_sleep(completion, later) {
+                self.postponed.moved.push(completion);
                 timer.due = later;
                 timer.spare_until = Some(end);
             } else {
