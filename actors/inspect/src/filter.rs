@@ -100,6 +100,20 @@ impl Filter {
         text.to_owned()
     }
 
+    /// Returns the value of the first condition `name` in the filter `text`, without its quotes.
+    #[must_use]
+    pub fn written_value(text: &str, name: &str) -> Option<String> {
+        let mut rest = text.trim_start();
+        while !rest.is_empty() {
+            let (word, value) = next_word(rest).ok()?;
+            if word.split('=').next() == Some(name) {
+                return Some(value);
+            }
+            rest = rest[word.len()..].trim_start();
+        }
+        None
+    }
+
     fn add(&mut self, word: &str, value: String) -> Result<(), String> {
         let name = word.split('=').next().unwrap_or(word);
         if value.is_empty() && word != "key=\"\"" {

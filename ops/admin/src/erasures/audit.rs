@@ -1,6 +1,6 @@
 //! Removes erased keys from earlier audit entries. The caller, the time, the action and the status stay.
 //!
-//! The orders name entries by number, so the keys do not enter the log of meta again.
+//! The commands name entries by number, so the keys do not enter the log of meta again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use abide_model::view::{RawView, ReadError, View};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
-use super::free_text;
+use super::free_text::{self, FilterTexts};
 
 /// Rows that one read on the driver's thread returns.
 const STEP_ROWS: usize = 1_000;
@@ -44,9 +44,14 @@ impl Candidate {
     fn of(number: u64, row: &AuditRow) -> Option<Self> {
         let query = free_text::split_query(&row.path);
         let filter = row.detail.as_deref().and_then(|detail| field(detail, "filter"));
-        let filter = filter.as_deref().and_then(free_text::of_filter);
-        let detail = if filter.is_some() { Some(KeyPath::ERASED.to_owned()) } else { row.detail.clone() };
-        let texts: Vec<_> = query.map(|(_, value)| value.to_owned()).into_iter().chain(filter).collect();
+        let mut texts: Vec<_> = query.map(|(_, value)| value.to_owned()).into_iter().collect();
+        let mut detail = row.detail.clone();
+        if let Some(filter) = &filter
+            && let Some(found) = FilterTexts::of(filter)
+        {
+            texts.extend(found.values);
+            detail = detail.map(|detail| with_filter(&detail, filter, &found.redacted));
+        }
 
         if let Some(KeyMention { service, key, redaction }) = mention(number, row) {
             return Some(Self { named: Some((service, key)), texts, redaction });
@@ -95,10 +100,8 @@ pub(super) async fn redact_vanished(engine: &Engine) -> Result<(), EngineError> 
 
     let mut by_key = BTreeMap::<(Option<String>, String), Vec<Candidate>>::new();
     for mut candidate in candidates {
-        let named = candidate.named.take().or_else(|| Some((None, candidate.texts.pop()?)));
-        if let Some(named) = named {
-            by_key.entry(named).or_default().push(candidate);
-        }
+        let named = candidate.named.take().unwrap_or_else(|| (None, candidate.texts.join(" ")));
+        by_key.entry(named).or_default().push(candidate);
     }
 
     let mut vanished = Vec::new();
@@ -184,6 +187,16 @@ fn mention(number: u64, row: &AuditRow) -> Option<KeyMention> {
     })
 }
 
+/// Replaces the filter in a detail, or the whole detail if that has the filter in another spelling.
+fn with_filter(detail: &str, filter: &str, replacement: &str) -> String {
+    let recorded = format!("filter={}", Value::from(filter));
+    if detail.contains(&recorded) {
+        detail.replace(&recorded, &format!("filter={}", Value::from(replacement)))
+    } else {
+        KeyPath::ERASED.to_owned()
+    }
+}
+
 fn service_in(path: &str) -> Option<String> {
     path.split_once("/services/")?.1.split('/').next().map(decode)
 }
@@ -227,6 +240,23 @@ mod tests {
         ] {
             assert_eq!(named(path, detail).as_deref(), Some("Ticket/ada \"x\""), "{path}");
         }
+    }
+
+    #[test]
+    fn redacted_filter_keeps_its_other_conditions() {
+        let candidate = |detail: &str| {
+            let row = AuditRow { path: "/x/kill".to_owned(), detail: Some(detail.to_owned()), ..AuditRow::default() };
+            Candidate::of(0, &row)
+        };
+        let found = candidate(r#"dry_run=false filter="service=Billing error=ada status=paused""#).unwrap();
+        let redacted = found.redaction.detail.unwrap();
+        assert_eq!(found.texts, ["ada"]);
+        assert_eq!(redacted, r#"dry_run=false filter="service=Billing error=\"(erased)\" status=paused""#);
+        assert!(candidate(&redacted).is_none());
+
+        assert!(candidate(r#"filter="target=Billing/pay status=running""#).is_none());
+        let with_key = candidate(r#"filter="target=Billing/ada/pay""#).unwrap();
+        assert!(!format!("{:?}", with_key.redaction).contains("ada"));
     }
 
     #[test]

@@ -24,10 +24,36 @@ pub(super) fn split_query(path: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// Returns `filter` without its escapes, if it has a condition that may hold a key.
-pub(super) fn of_filter(filter: &str) -> Option<String> {
-    let has_condition = |name: &&str| Filter::with_value(filter, name, "") != filter;
-    FREE_CONDITIONS.iter().any(has_condition).then(|| filter.replace("\\\"", "\"").replace("\\\\", "\\"))
+/// The conditions of a filter that may hold a key.
+pub(super) struct FilterTexts {
+    pub(super) values: Vec<String>,
+    /// The filter with these values replaced. Its other conditions still show what the operator has selected.
+    pub(super) redacted: String,
+}
+
+impl FilterTexts {
+    /// Returns `None` if no condition may hold a key.
+    pub(super) fn of(filter: &str) -> Option<Self> {
+        if Filter::parse(filter).is_err() {
+            // The request was refused, and its conditions cannot be told apart.
+            let text = filter.replace("\\\"", "\"").replace("\\\\", "\\");
+            let has_condition = FREE_CONDITIONS.iter().any(|name| filter.contains(name));
+            return has_condition.then(|| Self { values: vec![text], redacted: KeyPath::ERASED.to_owned() });
+        }
+        let mut texts = Self { values: Vec::new(), redacted: filter.to_owned() };
+        for name in FREE_CONDITIONS {
+            let Some(value) = Filter::written_value(filter, name).filter(|value| value != KeyPath::ERASED) else {
+                continue;
+            };
+            // `Service/handler` has no key.
+            if *name == "target" && value.matches('/').count() < 2 {
+                continue;
+            }
+            texts.values.push(value);
+            texts.redacted = Filter::with_value(&texts.redacted, name, KeyPath::ERASED);
+        }
+        (!texts.values.is_empty()).then_some(texts)
+    }
 }
 
 /// Returns the parts of `text` that have no letter or digit directly before or after them. An erasure finds its key in
