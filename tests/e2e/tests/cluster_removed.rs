@@ -57,6 +57,11 @@ async fn node_before_its_removal_fails_readiness_and_serves_during_the_delay() {
     assert_eq!(leaver.ingress.get("/restate/ready").expect().await.status, 503);
     assert_eq!(leaver.ingress.json("/Account/ada/deposit", 1).ok::<i64>().await, 1);
 
+    // An active node would lead partitions behind a closed ingress. Its status needs a moment to show the removal.
+    tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+    let activation = leaver.admin.post(&format!("/cluster/nodes/{id}/activate")).expect().await;
+    assert_eq!(activation.status, 409, "{}", activation.text());
+
     // The removal does not wait for a dead node.
     cluster.kill(LEAVER);
     assert_eq!(removal.await.unwrap().field("state"), "removed");

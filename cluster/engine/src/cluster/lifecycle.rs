@@ -16,6 +16,7 @@ const ROLLOUT_TIME: Duration = Duration::from_secs(30);
 pub(super) struct Lifecycle {
     restarted_at: OnceLock<Instant>,
     awaits_steps: AtomicBool,
+    is_leaving: AtomicBool,
     /// 0 if the node holds no level.
     held_level: AtomicU32,
     /// The level to which an operator has lifted all holds, or 0. Status reports spread it, because the held level has
@@ -73,6 +74,15 @@ impl Cluster {
 
     pub(crate) fn set_awaits_steps(&self, awaits_steps: bool) {
         self.0.lifecycle.awaits_steps.store(awaits_steps, Ordering::Relaxed);
+    }
+
+    /// Reports to the other nodes that this one closes its ingress for a removal. Only a restart undoes that.
+    pub fn set_leaving(&self) {
+        self.0.lifecycle.is_leaving.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.0.lifecycle.is_leaving.load(Ordering::Relaxed)
     }
 
     pub(crate) fn awaits_steps(&self) -> bool {

@@ -182,6 +182,9 @@ pub struct NodeStatus {
     pub awaits_steps: bool,
     #[prost(bool, tag = "66")]
     pub has_just_restarted: bool,
+    /// Whether it closes its ingress for a removal.
+    #[prost(bool, tag = "68")]
+    pub is_leaving: bool,
     /// `None` for builds up to level 14.
     #[prost(message, optional, tag = "67")]
     pub links: Option<LinkReport>,

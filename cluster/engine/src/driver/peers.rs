@@ -199,6 +199,7 @@ impl Peers {
             lifted_level: self.cluster.lifted_level(),
             since_restart_ms: self.cluster.since_restart().map(Millis::of),
             awaits_steps: self.cluster.awaits_steps(),
+            is_leaving: self.cluster.is_leaving(),
             has_just_restarted: self.cluster.has_just_restarted(),
             links: Some(self.cluster.review_links()),
         };

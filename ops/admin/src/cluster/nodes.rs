@@ -44,6 +44,12 @@ async fn drain<H: ClusterControl>(State(control): State<H>, Path(id): Path<Strin
 /// Cancels a drain.
 async fn activate<H: ClusterControl>(State(control): State<H>, Path(id): Path<String>) -> Result<Response, AdminError> {
     let node = orders::node(&id)?;
+    let view = ClusterView::of(control.cluster());
+    if view.is_alive(node) && view.reports.get(&node).is_some_and(|report| report.status.is_leaving) {
+        return Err(AdminError::conflict(format!(
+            "{node} closes its ingress for a removal; repeat `remove`, or restart it before you activate it"
+        )));
+    }
     set_state(&control, node, NodeState::Active).await?;
     Ok(answer::json(&details(&ClusterView::of(control.cluster()), node)))
 }

@@ -204,6 +204,10 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
         let text = format!("the disk of {node} is slow ({} per sync): {next}", friendly(Duration::from_millis(delay)));
         return Some(Problem::new(Severity::Warning, about, text));
     }
+    if state == NodeState::Active && view.reports.get(&node).is_some_and(|report| report.status.is_leaving) {
+        let text = format!("{node} has closed its ingress for a removal, but is active");
+        return Some(Problem::new(Severity::Bad, about, text).with_action("restart the node"));
+    }
     if state == NodeState::Draining {
         let stuck = view.stuck(node);
         let severity = if stuck.is_some() { Severity::Warning } else { Severity::Note };

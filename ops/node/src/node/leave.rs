@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use abide_engine::cluster::Cluster;
 use abide_engine::health::Health;
 use abide_engine::shutdown::Stop;
 use abide_ingress::ingress::Ingress;
@@ -15,6 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const REMOVAL_TIME: Duration = Duration::from_secs(30);
 
 pub(super) struct Leave {
+    pub(super) cluster: Cluster,
     pub(super) health: Health,
     pub(super) ingress: Ingress,
     /// Closes the listener of the ingress.
@@ -41,6 +43,7 @@ impl Leave {
 
     async fn prepare_removal(&self) {
         self.health.leaving().await;
+        self.cluster.set_leaving();
         tracing::info!("finishing the requests in flight before this node's removal");
         sleep(self.shutdown_delay).await;
         self.close.request();
@@ -58,7 +61,7 @@ impl Leave {
         if timeout(REMOVAL_TIME, self.health.removed()).await.is_err() {
             tracing::warn!(
                 "this node has closed its ingress, but its removal has failed; repeat `abide cluster nodes remove`, or \
-                 restart the node to keep it"
+                 restart and activate the node to keep it"
             );
         }
     }

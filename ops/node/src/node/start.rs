@@ -504,6 +504,7 @@ fn serve(
     let serving = ingress.serve(at_ingress, settings.with_router(router), close.clone(), DRAIN_TIME);
     let close_ingress = close.clone();
     let leave = Leave {
+        cluster: engine.cluster().clone(),
         health: health.clone(),
         ingress: ingress.clone(),
         close,
