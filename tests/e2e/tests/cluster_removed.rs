@@ -70,10 +70,15 @@ async fn node_before_its_removal_fails_readiness_and_serves_during_the_delay() {
 /// Starts two nodes and drains the second one. Returns its name too.
 async fn with_drained_node(shutdown_delay: &str) -> (Cluster, String) {
     let plan = Plan::new(app("shop")).env("ABIDE_PARTITIONS", "2").env(STOP_WAIT, "5m");
-    let cluster = plan.env("ABIDE_INGRESS__SHUTDOWN_DELAY", shutdown_delay).start(2).await;
-    let id = cluster.id(&cluster.status().await, LEAVER).unwrap();
-    let founder = cluster.node(0);
-    Cli::at(ABIDE, &founder.admin, &founder.ingress).ok("cluster config set replication_factor 1");
+    let mut cluster = plan.env("ABIDE_INGRESS__SHUTDOWN_DELAY", shutdown_delay).start(1).await;
+    // Of two nodes only one votes, so the harness would never call them healthy.
+    cluster.grow();
+    let id = wait::within(wait::PATIENCE, POLL_INTERVAL, "both nodes know the second one", || async {
+        let own_view = cluster.status_of(LEAVER).await?;
+        let id = cluster.id(&own_view, LEAVER).and(cluster.id(&cluster.status().await, LEAVER));
+        id.ok_or_else(|| format!("{own_view:?}"))
+    })
+    .await;
     // Each node must see the drain's end, because either may carry out the removal.
     for place in [0, LEAVER] {
         let cli = Cli::at(ABIDE, &cluster.node(place).admin, &cluster.node(place).ingress);
