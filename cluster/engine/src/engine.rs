@@ -442,7 +442,7 @@ impl Engine {
             Some(freshness) => self.0.router.invoke_read(partition, form, invoke, freshness)?,
             None => self.0.router.invoke_with(partition, form, invoke, submission)?,
         };
-        Ok((id, receiver.counted(self.0.router.callers().enter())))
+        Ok((id, receiver.counted(self.0.router.callers().enter(form))))
     }
 
     /// Submits a one-way invocation and returns once it is durable.

@@ -61,7 +61,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("RestoredLogs", NoData),
     ("Erasures", NoData),
     ("ActiveErasures", Scanned),
-    ("HeldInvocations", Follows(&["ActiveErasures"])),
+    ("AwaitingErasure", Follows(&["ActiveErasures"])),
     ("ErasedRequests", Stays("ids of erased invocations")),
     ("ErasureSpreads", Follows(&["ActiveErasures"])),
     ("TrackedServices", NoData),

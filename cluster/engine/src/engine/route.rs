@@ -492,7 +492,7 @@ impl RequestRouter {
     }
 
     pub(super) async fn route_attach(&self, partition: PartitionId, id: InvocationId) -> Result<Completion, Refusal> {
-        let _caller = self.0.callers.enter();
+        let _caller = self.0.callers.enter(Form::Flow);
         self.route(partition, RetryEffect::Wait, move |router, route, _| {
             Box::pin(async move {
                 match route {

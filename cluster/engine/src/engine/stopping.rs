@@ -6,7 +6,7 @@ use std::time::Duration;
 use abide_host::Refusal;
 use abide_host::containment::{AwaitedSteps, SHORT_STEP_TIME, StepTimes, TimeLeft};
 use abide_macros::boxed;
-use abide_model::command::{Body, Control};
+use abide_model::command::{Body, Control, Form};
 use abide_model::id::PartitionId;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
@@ -61,25 +61,42 @@ impl StepWait {
         let callers = self.router.callers();
         let mut notice = WaitNotice::new(deadline);
 
+        // A turn may be queued behind a flow. Any other one ends soon, and a serving node need not stay open for it.
+        let mut last_step_at = None;
+        let mut count_callers = |steps: &AwaitedSteps| {
+            if !steps.handlers.is_empty() {
+                last_step_at = Some(Instant::now());
+            }
+            let has_recent_step = last_step_at.is_some_and(|at: Instant| at.elapsed() < SHORT_STEP_TIME);
+            let turns = if role == StopRole::Closed || has_recent_step { callers.count(Form::Turn) } else { 0 };
+            turns + callers.count(Form::Flow)
+        };
+
         // The node stays for this work anyway, so new work may use that time.
         callers.close_group();
         loop {
             let left = time_until(deadline);
             let for_calls = (left / STEPS_PER_CALL).max(SHORT_STEP_TIME);
             let steps = self.step_times().restrict(TimeLeft { at_most: left, for_steps: left, for_calls });
+            let waiting = count_callers(&steps);
             let awaits_steps = role == StopRole::Serving && steps.has_marked;
-            if !awaits_steps && callers.count() == 0 {
+            if !awaits_steps && waiting == 0 {
                 break;
             }
-            notice.pause(steps.handlers, callers.count()).await;
+            notice.pause(steps.handlers, waiting).await;
         }
 
         // The calls that were accepted meanwhile still need their steps.
         callers.close_group();
-        while callers.count() > 0 {
+        loop {
             let left = time_until(deadline);
             let left = TimeLeft { at_most: left, for_steps: left, for_calls: SHORT_STEP_TIME };
-            notice.pause(self.step_times().restrict(left).handlers, callers.count()).await;
+            let steps = self.step_times().restrict(left);
+            let waiting = count_callers(&steps);
+            if waiting == 0 {
+                break;
+            }
+            notice.pause(steps.handlers, waiting).await;
         }
 
         loop {

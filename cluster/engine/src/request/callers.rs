@@ -3,13 +3,17 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use abide_model::command::Form;
+
 /// A stop waits for two groups of callers: those that it finds, and those that arrive while it waits for them.
 const GROUPS: usize = 2;
 
 #[derive(Default)]
 pub(crate) struct WaitingCallers {
-    /// Each caller holds a clone of its group's token.
-    tokens: [Arc<()>; GROUPS],
+    /// Each caller of a turn holds a clone of its group's token.
+    turns: [Arc<()>; GROUPS],
+    /// The same for the callers of flows, and for those that have attached.
+    flows: [Arc<()>; GROUPS],
     /// The number of groups that accept no further callers.
     closed: AtomicUsize,
 }
@@ -22,9 +26,9 @@ pub(crate) struct WaitingCaller {
 
 impl WaitingCallers {
     #[inline]
-    pub(crate) fn enter(&self) -> WaitingCaller {
+    pub(crate) fn enter(&self, form: Form) -> WaitingCaller {
         let group = self.closed.load(Ordering::Relaxed);
-        WaitingCaller { _token: self.tokens.get(group).cloned() }
+        WaitingCaller { _token: self.tokens(form).get(group).cloned() }
     }
 
     /// Puts later callers into the next group, if there is one. A node under load would otherwise always have callers.
@@ -32,9 +36,13 @@ impl WaitingCallers {
         self.closed.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns the number of callers in the closed groups.
-    pub(crate) fn count(&self) -> usize {
-        let closed = self.tokens.iter().take(self.closed.load(Ordering::Relaxed));
+    /// Returns the number of callers in the closed groups that wait for an invocation of this form.
+    pub(crate) fn count(&self, form: Form) -> usize {
+        let closed = self.tokens(form).iter().take(self.closed.load(Ordering::Relaxed));
         closed.map(|token| Arc::strong_count(token) - 1).sum()
+    }
+
+    fn tokens(&self, form: Form) -> &[Arc<()>] {
+        if form == Form::Turn { &self.turns } else { &self.flows }
     }
 }

@@ -138,9 +138,9 @@ impl Parcel {
     /// Gives up on a signature that has not arrived 20 s after the first attempt to deliver.
     async fn deliver(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         let shared: &Flow = cx;
-        limited_step(shared, Deadline::None, 0, 4 * SECOND).await?;
+        limited_step(shared, Deadline::None, 0, 12 * SECOND).await?;
         let signature = async {
-            limited_step(shared, Deadline::None, 1, 4 * SECOND).await?;
+            limited_step(shared, Deadline::None, 1, 12 * SECOND).await?;
             shared.signal::<()>("signature").await
         };
         self.is_done = shared.timeout(20 * SECOND, signature).await.is_err();
