@@ -30,7 +30,7 @@ const LASTING_SEEDS: u64 = 8;
 
 const PLANNED_SEEDS: u64 = 12;
 
-const PLANNED_EVENTS: &str = "handovers, kept attempts, relayed commands, duplicate relays, yields, expired leases, \
+const PLANNED_EVENTS: &str = "handovers, draining attempts, relayed commands, duplicate relays, yields, expired leases, \
     steps cut off by stops, repeated steps, graceful stops, kills during handovers, pins, deploys, rollbacks, \
     fenced leaders, switches of builds, wakes for code";
 
