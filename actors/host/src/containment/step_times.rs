@@ -80,6 +80,8 @@ struct StepKind {
     running: BTreeMap<u64, Instant>,
     started: u64,
     is_postponed: bool,
+    /// [`TimeLeft::for_steps`], once the node stops.
+    time_left: Option<Duration>,
     cannot_finish: bool,
 }
 
@@ -112,6 +114,7 @@ impl StepTimes {
             handler.refuses_calls = false;
             for kind in handler.kinds.values_mut() {
                 kind.is_postponed = kind.needs_more_than(left.for_steps, now);
+                kind.time_left = Some(left.for_steps);
                 kind.cannot_finish = kind.needs_more_than(left.at_most, now);
                 // Most calls never reach a rare step.
                 let is_common = 2 * kind.started >= most_started;
@@ -168,20 +171,27 @@ impl HandlerSteps {
 
 impl StepKind {
     fn needs_more_than(&self, time: Duration, now: Instant) -> bool {
-        // The next step may be somewhat slower than the earlier ones.
-        let finished = self.recent.iter().map(|took| *took + *took / 4);
         // The age of a young step says nothing.
         let ages = self.running.values().map(|since| now - *since).filter(|age| *age > SHORT_STEP_TIME);
         let running = ages.map(|age| age * AGE_FACTOR);
-
-        let mut known = 0;
-        let mut longer = 0;
-        for estimate in finished.chain(running) {
-            known += 1;
-            longer += usize::from(estimate > time);
-        }
-        longer * TOLERATED_ONE_IN > known
+        exceeds(self.finished_estimates().chain(running), time)
     }
+
+    /// The next step may be somewhat slower than the earlier ones.
+    fn finished_estimates(&self) -> impl Iterator<Item = Duration> {
+        self.recent.iter().map(|took| *took + *took / 4)
+    }
+}
+
+/// Returns whether too many of `estimates` are longer than `time`.
+fn exceeds(estimates: impl Iterator<Item = Duration>, time: Duration) -> bool {
+    let mut known = 0;
+    let mut longer = 0;
+    for estimate in estimates {
+        known += 1;
+        longer += usize::from(estimate > time);
+    }
+    longer * TOLERATED_ONE_IN > known
 }
 
 fn group_of(target: &Target) -> GroupId {
@@ -241,6 +251,10 @@ impl StepMonitor for AttemptMonitor {
 
     fn has_time_for(&self, name: &str) -> bool {
         !self.check_kind(name, |kind| kind.is_postponed)
+    }
+
+    fn stays_postponed(&self, name: &str) -> bool {
+        self.check_kind(name, |kind| kind.time_left.is_some_and(|left| exceeds(kind.finished_estimates(), left)))
     }
 
     fn can_finish(&self, name: &str) -> bool {

@@ -61,7 +61,7 @@ impl StepWait {
         let callers = self.router.callers();
         let mut notice = WaitNotice::new(deadline);
 
-        // A turn may be queued behind a flow. Any other one ends soon, and a serving node need not stay open for it.
+        // A turn may be queued behind the steps of a flow. Without those, a serving node does not stay open for a turn.
         let mut last_step_at = None;
         let mut count_callers = |steps: &AwaitedSteps| {
             if !steps.handlers.is_empty() {

@@ -254,9 +254,10 @@ mod tests {
         assert_eq!(redacted, r#"dry_run=false filter="service=Billing error=\"(erased)\" status=paused""#);
         assert!(candidate(&redacted).is_none());
 
-        assert!(candidate(r#"filter="target=Billing/pay status=running""#).is_none());
-        let with_key = candidate(r#"filter="target=Billing/ada/pay""#).unwrap();
-        assert!(!format!("{:?}", with_key.redaction).contains("ada"));
+        for detail in [r#"filter="target=Cart/ada""#, r#"filter="key=ada status=pasued""#] {
+            let redaction = candidate(detail).unwrap().redaction;
+            assert!(!format!("{redaction:?}").contains("ada"), "{redaction:?}");
+        }
     }
 
     #[test]

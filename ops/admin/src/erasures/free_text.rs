@@ -37,7 +37,7 @@ impl FilterTexts {
         if Filter::parse(filter).is_err() {
             // The request was refused, and its conditions cannot be told apart.
             let text = filter.replace("\\\"", "\"").replace("\\\\", "\\");
-            let has_condition = FREE_CONDITIONS.iter().any(|name| filter.contains(name));
+            let has_condition = FREE_CONDITIONS.iter().chain(&["key"]).any(|name| filter.contains(name));
             return has_condition.then(|| Self { values: vec![text], redacted: KeyPath::ERASED.to_owned() });
         }
         let mut texts = Self { values: Vec::new(), redacted: filter.to_owned() };
@@ -45,10 +45,6 @@ impl FilterTexts {
             let Some(value) = Filter::written_value(filter, name).filter(|value| value != KeyPath::ERASED) else {
                 continue;
             };
-            // `Service/handler` has no key.
-            if *name == "target" && value.matches('/').count() < 2 {
-                continue;
-            }
             texts.values.push(value);
             texts.redacted = Filter::with_value(&texts.redacted, name, KeyPath::ERASED);
         }

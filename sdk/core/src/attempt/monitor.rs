@@ -23,6 +23,10 @@ pub trait StepMonitor {
     /// Returns `false` if the node stops, and does not want to wait for such a step.
     fn has_time_for(&self, name: &str) -> bool;
 
+    /// Returns whether finished steps show that there is no time for this one. A verdict that rests on the ages of
+    /// running steps may change when those end.
+    fn stays_postponed(&self, name: &str) -> bool;
+
     /// Returns `false` if the step is unlikely to end even if the node waits for as long as it may.
     fn can_finish(&self, name: &str) -> bool;
 

@@ -70,14 +70,16 @@ impl Outgoing {
     }
 
     /// Drops the unflushed messages from the first sleep with one of these completion ids on. Returns `false` and
-    /// changes nothing if there is no such sleep, or if the result of a step would be lost.
+    /// changes nothing if there is no such sleep, or if the result or output of a step would be lost.
     pub(super) fn take_back_sleeps(&mut self, completions: &[u32]) -> bool {
         let is_listed = |message: &RawMessage| {
             message.code == Code::SLEEP
                 && message.decode::<Sleep>().is_ok_and(|sleep| completions.contains(&sleep.result_completion_id))
         };
         let Some(first) = self.emitted.iter().position(is_listed) else { return false };
-        if self.emitted[first..].iter().any(|message| message.code == Code::PROPOSE_RUN_COMPLETION) {
+        let is_from_step =
+            |message: &RawMessage| matches!(message.code, Code::PROPOSE_RUN_COMPLETION | Code::STEP_OUTPUT);
+        if self.emitted[first..].iter().any(is_from_step) {
             return false;
         }
         self.emitted.truncate(first);

@@ -88,6 +88,8 @@ pub(super) struct Postponements {
     restart_end: Option<Millis>,
     /// The completion ids of the timers that have moved since the last flush.
     moved: Vec<u32>,
+    /// Whether a step has been postponed that this attempt may still start.
+    has_provisional: bool,
     is_parked: bool,
     /// The blocking steps, by completion id.
     pub(super) jobs: BTreeMap<u32, Arc<JobState>>,
@@ -180,10 +182,13 @@ impl Replay {
         }
         let moved = std::mem::take(&mut self.postponed.moved);
         let is_busy = self.runs_step() || self.steps.is_start_requested() || !self.postponed.jobs.is_empty();
-        // A result may arrive for another part of the flow, unless the attempt is about to end.
-        let may_wake = self.postponed.drain_mode.is_none() && self.ops.awaits_more_than_steps();
-        if self.postponed.has_any && !is_busy && !may_wake {
-            self.postponed.is_parked = self.outgoing.take_back_sleeps(&moved);
+        // Unless the attempt is about to end, a step may be released, or a result may arrive for another part of the flow.
+        let has_prospect = self.postponed.has_provisional || self.ops.awaits_more_than_steps();
+        let may_continue = self.postponed.drain_mode.is_none() && has_prospect;
+        if self.postponed.has_any && !is_busy && !may_continue && self.outgoing.take_back_sleeps(&moved) {
+            self.postponed.is_parked = true;
+            // No later poll will report the failures of steps.
+            self.store_retries();
         }
     }
 
@@ -217,7 +222,11 @@ impl Replay {
         } else {
             self.must_wait_for_successor(completion, has_time)
         };
-        self.postponed.has_any |= must_wait;
+        if must_wait {
+            self.postponed.has_any = true;
+            let is_final = self.postponed.monitor.as_ref().is_some_and(|monitor| monitor.stays_postponed(name));
+            self.postponed.has_provisional |= !is_final;
+        }
         must_wait
     }
 
