@@ -47,7 +47,7 @@ lacks ABIDE_PARTITIONS plain
 lacks requests.cpu plain --set sizeFromRequest=false
 lacks requests.cpu plain --set settings.processors=16
 # `helm upgrade --reuse-values` passes none of the newer values.
-lacks requests.cpu plain --set sizeFromRequest=null,podMonitor=null
+lacks requests.cpu plain --set sizeFromRequest=null,podMonitor=null,prometheusRule=null
 
 lacks backup-key plain
 has 'ABIDE_SNAPSHOT__KEY: "/backup-key/backup.key"' plain --set snapshots.keySecret=backup
@@ -59,8 +59,17 @@ has 'serverName: abide.prod.svc' full --namespace prod
 has 'set podMonitor.tokenSecret' full --set podMonitor.tokenSecret=
 has 'add Prometheus to networkPolicy.adminFrom' plain --set podMonitor.enabled=true
 
+lacks PrometheusRule plain
+has '"release": "prometheus"' full --show-only templates/rules.yaml
+rules() { full --show-only templates/rules.yaml | sed '1,/^spec:/d; s/^  //'; }
+diff --ignore-blank-lines <(rules) ops/prometheus/rules.yaml || fail "the PrometheusRule differs from the shipped rules"
+# The rules need one job per cluster, and the metrics' own label `service`.
+lacks jobLabel full
+lacks 'kind: ServiceMonitor' full
+
 documented_values() { sed -n '/^podMonitor:/,/^```/p' ops/manual/src/operate/monitoring.md | sed '$d'; }
 documented_values | has 'kind: PodMonitor' plain --set auth.required=true --values -
+documented_values | has 'kind: PrometheusRule' plain --values -
 
 notes() { helm install abide ops/package/helm --dry-run=client --set image.repository=abide "$@" | sed -n '/^NOTES:/,$p'; }
 for values in auth.required=true settings.auth.required=true auth.required=true,peerTlsSecret=certs,settings.peer.tls=allow; do

@@ -21,7 +21,8 @@ kube-controller-manager --kubeconfig kubeconfig --controllers statefulset,servic
     --secure-port 0 >controller.log 2>&1 &
 
 helm install plain "$repository/ops/package/helm" --set image.repository=abide
-helm install full "$repository/ops/package/helm" --values "$repository/tests/package/values.yaml" --set podMonitor.enabled=false
+helm install full "$repository/ops/package/helm" --values "$repository/tests/package/values.yaml" \
+    --set podMonitor.enabled=false,prometheusRule.enabled=false
 eventually kubectl get pods plain-{0..2} full-{0..4}
 
 sizes_from_request() { kubectl get statefulset plain --output yaml | grep -c requests.cpu; }

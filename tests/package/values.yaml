@@ -12,6 +12,7 @@ auth:
 networkPolicy:
   adminFrom: [{ podSelector: { matchLabels: { app: prometheus } } }]
 podMonitor: { enabled: true, tokenSecret: scraper, labels: { release: prometheus } }
+prometheusRule: { enabled: true, labels: { release: prometheus } }
 settings:
   partitions: 16
   limits: { flows: 2000000 }

@@ -55,6 +55,13 @@ podMonitor:
   # Replaces the default, which trusts ca.crt in `tlsSecret` and expects the name RELEASE.NAMESPACE.svc.
   tlsConfig: {}
 
+# A PrometheusRule with the alerts of ops/prometheus/rules.yaml. They cover every cluster that a Prometheus scrapes, so enable this
+# in only one release per Prometheus.
+prometheusRule:
+  enabled: false
+  # The labels that your Prometheus selects its PrometheusRules by.
+  labels: {}
+
 # Settings in the layout of abide.toml, for example `retention: {completed: 7d}`.
 settings: {}
 env: []
