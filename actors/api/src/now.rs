@@ -1,5 +1,6 @@
 //! Current problems and activity.
 
+mod backlog;
 mod problem;
 
 use std::collections::BTreeMap;
@@ -8,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{Rollout, Status, Time, Why, is_default};
+pub use backlog::Backlog;
 pub use problem::{ProblemKind, ProblemRow};
 
 /// The problems that need an operator, and the counts of unfinished invocations.
@@ -118,6 +120,12 @@ pub struct HandlerNow {
     /// The activity of the last few minutes, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub activity: Option<Activity>,
+    /// The invocations that wait for a key, a slot or a permit, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backlog: Option<Backlog>,
+    /// The number of invocations whose last three attempts have failed, or whose code is missing.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub failing: u64,
 }
 
 /// A handler's activity in the last few minutes, across all nodes that responded.
@@ -127,9 +135,15 @@ pub struct Activity {
     pub slot_ms: u64,
     /// The number of invocations that ended in each slot. The last slot is still open.
     pub ended: Vec<u32>,
-    /// How many of them failed.
+    /// How many of them failed, including refusals with a 4xx code. Cancellations do not count.
     pub failed: Vec<u32>,
-    /// The median time from acceptance to completion.
+    /// How many of the failures were faults: timeouts, and codes other than 4xx.
+    #[serde(default)]
+    pub faults: Vec<u32>,
+    /// The number of attempts that failed in each slot.
+    #[serde(default)]
+    pub failed_attempts: Vec<u32>,
+    /// The median time from the due time to completion.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answered_p50_ms: Option<f64>,
     /// The 99th percentile of that time.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use ::metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use abide_model::collection::CollectionChange;
+use abide_model::command::Form;
 use abide_model::handover::InterruptReason;
 use abide_model::hold::{HoldScope, SlowCall};
 use abide_sdk::service::ServiceDescriptor;
@@ -27,6 +28,7 @@ const FLOWS_ACTIVE: &str = "abide_host_flows_active";
 const FLOW_ATTEMPTS: &str = "abide_host_flow_attempts_total";
 const FLOW_INTERRUPTIONS: &str = "abide_host_flow_interruptions_total";
 const STEPS_CUT_OFF: &str = "abide_steps_cut_off_total";
+const ATTEMPTS_LOST: &str = "abide_attempts_lost_total";
 const SILENT_STEPS: &str = "abide_host_silent_steps";
 const FLOW_SUSPENSIONS: &str = "abide_host_flow_suspensions_total";
 const ATTEMPT_FAILURES: &str = "abide_host_attempt_failures_total";
@@ -113,6 +115,10 @@ pub(crate) fn steps_cut_off(reason: InterruptReason) -> Counter {
     counter!(STEPS_CUT_OFF, "reason" => reason.word())
 }
 
+pub(crate) fn attempts_lost() -> Counter {
+    counter!(ATTEMPTS_LOST)
+}
+
 pub(crate) fn silent_steps(service: &str, handler: &str) -> Gauge {
     gauge!(SILENT_STEPS, "service" => service.to_owned(), "handler" => handler.to_owned())
 }
@@ -124,22 +130,26 @@ pub(crate) fn overloaded_mailbox() -> Counter {
 
 /// Handles of one service, by handler number.
 pub(crate) struct ServiceMetrics {
-    turns: Vec<Histogram>,
+    /// `None` for flows.
+    turns: Vec<Option<Histogram>>,
 }
 
 impl ServiceMetrics {
     pub(crate) fn new(service: &ServiceDescriptor) -> Self {
         let histogram = |handler: &str| histogram!(TURN_SECONDS, "service" => service.name.clone(), "handler" => handler.to_owned());
-        let turns = service.handlers.iter().map(|handler| histogram(&handler.name)).collect();
-        Self { turns }
+        let turns =
+            service.handlers.iter().map(|handler| (handler.form != Form::Flow).then(|| histogram(&handler.name)));
+        Self { turns: turns.collect() }
     }
 
     pub(crate) fn deployed_turn(&self, handler: usize) -> TurnTimer<'_> {
-        TurnTimer { histogram: &self.turns[handler], begun: Instant::now() }
+        TurnTimer { histogram: self.turns[handler].as_ref(), begun: Instant::now() }
     }
 
     pub(crate) fn turn(&self, handler: usize, took: Duration) {
-        self.turns[handler].record(took.as_secs_f64());
+        if let Some(histogram) = &self.turns[handler] {
+            histogram.record(took.as_secs_f64());
+        }
     }
 }
 
@@ -171,13 +181,15 @@ impl WatchdogMetrics {
 
 /// Records its lifetime when it is dropped, so that a request which times out counts too.
 pub(crate) struct TurnTimer<'a> {
-    histogram: &'a Histogram,
+    histogram: Option<&'a Histogram>,
     begun: Instant,
 }
 
 impl Drop for TurnTimer<'_> {
     fn drop(&mut self) {
-        self.histogram.record(self.begun.elapsed().as_secs_f64());
+        if let Some(histogram) = self.histogram {
+            histogram.record(self.begun.elapsed().as_secs_f64());
+        }
     }
 }
 

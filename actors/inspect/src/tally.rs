@@ -9,6 +9,7 @@ use abide_model::id::{InvocationId, ObjectId};
 use abide_model::table::{Counts, Failures, Group, Invocations, Listing, Listings, StatusKind, Table};
 use abide_model::view::{RawView, ReadError, RowKey, View};
 
+use crate::hindrance::keeps_failing;
 use crate::invocation::{status, time};
 use crate::transaction::passing_obstacle;
 use crate::{Budget, key_after, visit};
@@ -47,6 +48,8 @@ pub struct Affected {
     /// The invocation that has had the problem longest.
     pub oldest: InvocationId,
     pub since: Time,
+    /// Whether one of the inspected invocations [keeps failing](keeps_failing).
+    pub keeps_failing: bool,
 }
 
 impl Tally {
@@ -89,7 +92,8 @@ impl Tally {
             };
             let failed = if kind == TroubleKind::Paused { None } else { first_failed(view, &group, histories)? };
             let (since, oldest) = failed.unwrap_or((oldest.at.0, oldest.invocation));
-            self.affect(cause, Affected { count, oldest, since: time(since) });
+            let keeps_failing = view.get::<Invocations>(&oldest)?.as_ref().is_some_and(keeps_failing);
+            self.affect(cause, Affected { count, oldest, since: time(since), keeps_failing });
         }
         if group.status == StatusKind::Queued {
             let object = ObjectId { service: group.service.clone(), key: group.detail };
@@ -105,9 +109,11 @@ impl Tally {
     fn affect(&mut self, cause: Cause, more: Affected) {
         if let Some(known) = self.causes.get_mut(&cause) {
             let count = known.count + more.count;
+            let keeps_failing = known.keeps_failing || more.keeps_failing;
             if more.since < known.since {
                 *known = more;
             }
+            known.keeps_failing = keeps_failing;
             known.count = count;
         } else if self.causes.len() < CAUSES_MAX {
             self.causes.insert(cause, more);
@@ -137,7 +143,7 @@ impl Tally {
             service: service.clone(),
             handler: handler.clone(),
             counts: counts.clone(),
-            activity: None,
+            ..HandlerNow::default()
         });
         handlers.collect()
     }

@@ -74,6 +74,7 @@ impl World {
                 self.fired.push((due.0, at.0));
                 false
             }
+            Effect::AttemptFailed { .. } | Effect::WaitChanged { .. } => false,
             Effect::Completed { target, origin, .. } => {
                 **origin = Default::default();
                 self.ended.push(std::mem::take(target));

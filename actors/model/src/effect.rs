@@ -59,6 +59,15 @@ pub enum Effect {
     AttemptStopped {
         invocation: InvocationId,
     },
+    /// An attempt has failed, or a step of an attempt that continues.
+    AttemptFailed {
+        service: String,
+        handler: String,
+    },
+    /// An invocation has begun or ended a wait for a permit, or is about to be retried.
+    WaitChanged {
+        invocation: InvocationId,
+    },
     /// A turn ran on outdated state, was out of order, repeated a request or exceeded a limit, so its activation is
     /// invalid. The invocation is in the mailbox unless it ended.
     TurnRejected {
@@ -94,6 +103,13 @@ pub enum Effect {
         expires_at: Option<Millis>,
         /// Empty if a request was answered from the record.
         origin: Box<Origin>,
+    },
+    /// A failed invocation, or a message that its target refused, is stored as a dead letter.
+    DeadLetter {
+        invocation: InvocationId,
+        target: Box<Target>,
+        /// The code of its failure.
+        code: u32,
     },
     /// The answer to a signal, a control command or a refused invocation.
     Answered {
@@ -204,6 +220,8 @@ pub struct Origin {
     pub input: Option<Bytes>,
     /// Empty without `input`.
     pub headers: Vec<Header>,
+    /// As [`crate::table::CompletionRow::last_failure`].
+    pub last_failure: Option<Box<Failure>>,
 }
 
 impl Origin {
@@ -222,6 +240,7 @@ impl Origin {
             schedule: row.schedule.clone(),
             input: None,
             headers: Vec::new(),
+            last_failure: None,
         }
     }
 }

@@ -218,6 +218,9 @@ pub struct PermitClaim {
     pub for_step: bool,
     #[prost(bool, tag = "4")]
     pub granted: bool,
+    /// Log time of the request, or 0 before [`crate::level::PERMIT_WAIT_TIMES`].
+    #[prost(uint64, tag = "5")]
+    pub since: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]

@@ -2,16 +2,21 @@
 //!
 //! Each node counts the invocations that end where it leads, so the sum over all nodes covers the cluster. The log's
 //! times give the latency, in whole milliseconds. A turn whose client waits may take less or never enter the log, so
-//! the ingress measures it.
+//! the node that receives the call measures it.
+//!
+//! The same code feeds the handlers' metrics, so Prometheus, the UI and the command agree.
 
 mod calls;
 mod erased;
 mod latency;
+mod requests;
+mod signals;
 mod slots;
+mod unfinished;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use abide_api::Activity as Document;
@@ -20,6 +25,7 @@ use abide_model::command::{Form, Outcome, OutcomeKind, Target};
 use abide_model::effect::Origin;
 use abide_model::id::{InvocationId, Millis};
 use abide_partition::ErasedShare;
+use parking_lot::RwLock;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
@@ -27,8 +33,14 @@ use crate::clock;
 use calls::{CallLog, Sampler};
 use erased::ErasedBacklog;
 use latency::Latencies;
+pub use requests::RejectedStatus;
+pub(crate) use requests::{RecentRequests, RequestReport};
+use signals::HandlerSignals;
+pub use signals::{DURATION_BUCKETS, UNKNOWN};
 use slots::{FINE_MS, Timeline};
 pub(crate) use slots::{HISTORY, SlotCounts, SlotRange};
+use unfinished::UnfinishedBoard;
+pub(crate) use unfinished::{DriverShare, Unfinished, UnfinishedByHandler, UnfinishedReport};
 
 /// Bucket bounds of the duration histograms. A single step takes about 100 µs, a request under load a few ms.
 pub const SECONDS_BUCKETS: &[f64] =
@@ -44,12 +56,32 @@ const FAILURE_BYTES_MAX: usize = 300;
 #[derive(Clone)]
 pub struct Activity {
     handlers: Arc<Mutex<RecentByHandler>>,
+    /// The handlers whose code is on this node, by service and handler. Each call of a turn reads it.
+    bound: Arc<RwLock<BTreeMap<String, ServiceHandlers>>>,
+    /// The metrics of all other handlers.
+    unknown: Arc<HandlerSignals>,
+    requests: Arc<Mutex<BTreeMap<HandlerName, Arc<RecentRequests>>>>,
+    unfinished: Arc<Mutex<UnfinishedBoard>>,
     calls: Arc<CallLog>,
     forgettings: Arc<AtomicU64>,
     erased: Arc<ErasedBacklog>,
     /// The steady time at which counting began.
     started: Millis,
 }
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct HandlerName {
+    pub(crate) service: String,
+    pub(crate) handler: String,
+}
+
+impl HandlerName {
+    pub(crate) fn new(service: &str, handler: &str) -> Self {
+        Self { service: service.to_owned(), handler: handler.to_owned() }
+    }
+}
+
+type ServiceHandlers = BTreeMap<String, Arc<Recent>>;
 
 /// Keyed by service and handler.
 type RecentByHandler = BTreeMap<(String, String), Arc<Recent>>;
@@ -58,6 +90,9 @@ type RecentByHandler = BTreeMap<(String, String), Arc<Recent>>;
 pub struct Recent {
     state: Mutex<RecentState>,
     calls: Arc<CallLog>,
+    /// Set once this node has the handler's code.
+    signals: OnceLock<HandlerSignals>,
+    unknown: Arc<HandlerSignals>,
 }
 
 #[derive(Default)]
@@ -84,11 +119,16 @@ pub(crate) struct HandlerActivity {
     /// Invocations per latency class.
     #[prost(uint32, repeated, tag = "6")]
     pub(crate) latencies: Vec<u32>,
-    /// The start of the latest failure message.
+    /// The start of the latest fault's message.
     #[prost(string, tag = "7")]
     pub(crate) last_failure: String,
     #[prost(uint64, tag = "8")]
     pub(crate) last_failure_at: u64,
+    /// The failures in each slot that were faults. Older builds send none; see [`HandlerActivity::faults`].
+    #[prost(uint32, repeated, tag = "9")]
+    pub(crate) faulted: Vec<u32>,
+    #[prost(uint32, repeated, tag = "10")]
+    pub(crate) failed_attempts: Vec<u32>,
 }
 
 /// A node's share of a [`SlotRange`].
@@ -106,8 +146,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Default for Activity {
     fn default() -> Self {
+        requests::register_metric();
         Self {
             handlers: Arc::default(),
+            bound: Arc::default(),
+            unknown: Arc::new(HandlerSignals::new(UNKNOWN, UNKNOWN)),
+            requests: Arc::default(),
+            unfinished: Arc::default(),
             calls: Arc::default(),
             forgettings: Arc::default(),
             erased: Arc::default(),
@@ -117,16 +162,66 @@ impl Default for Activity {
 }
 
 impl Activity {
+    /// Returns the statistics of a handler whose code is on this node.
     pub fn of(&self, service: &str, handler: &str) -> Arc<Recent> {
-        let new = || Arc::new(Recent { state: Mutex::default(), calls: Arc::clone(&self.calls) });
+        if let Some(recent) = self.of_bound(service, handler) {
+            return recent;
+        }
+        let recent = self.entry(service, handler);
+        recent.signals.get_or_init(|| HandlerSignals::new(service, handler));
+        self.bound.write().entry(service.to_owned()).or_default().insert(handler.to_owned(), Arc::clone(&recent));
+        recent
+    }
+
+    pub(crate) fn of_bound(&self, service: &str, handler: &str) -> Option<Arc<Recent>> {
+        self.bound.read().get(service)?.get(handler).cloned()
+    }
+
+    fn entry(&self, service: &str, handler: &str) -> Arc<Recent> {
+        let new = || {
+            Arc::new(Recent {
+                state: Mutex::default(),
+                calls: Arc::clone(&self.calls),
+                signals: OnceLock::new(),
+                unknown: Arc::clone(&self.unknown),
+            })
+        };
         Arc::clone(lock(&self.handlers).entry((service.to_owned(), handler.to_owned())).or_insert_with(new))
     }
 
-    /// Like [`Activity::of`], for a handler whose code is on other nodes. User code chooses such names, so they are
-    /// limited.
+    /// Like [`Activity::of`], for a handler whose code may be on other nodes. User code chooses such names, so they
+    /// are limited.
     pub(crate) fn of_unbound(&self, service: &str, handler: &str) -> Option<Arc<Recent>> {
         let has_room = lock(&self.handlers).len() < HANDLERS_SOFT_MAX;
-        has_room.then(|| self.of(service, handler))
+        if has_room { Some(self.entry(service, handler)) } else { self.of_bound(service, handler) }
+    }
+
+    pub(crate) fn requests_of(&self, service: &str, handler: &str) -> Arc<RecentRequests> {
+        let name = HandlerName::new(service, handler);
+        Arc::clone(lock(&self.requests).entry(name.clone()).or_insert_with(|| Arc::new(RecentRequests::new(name))))
+    }
+
+    pub(crate) fn report_requests(&self) -> Vec<RequestReport> {
+        lock(&self.requests).values().filter_map(|requests| requests.report()).collect()
+    }
+
+    /// Replaces the counts of the driver with this number, and sets the gauges.
+    pub(crate) fn publish_unfinished(&self, driver: usize, share: DriverShare) {
+        // The lock keeps another driver from setting older values.
+        let mut board = lock(&self.unfinished);
+        let now = clock::now();
+        let mut unknown = Unfinished::default();
+        for (name, counts) in board.publish(driver, share, clock::steady()) {
+            match self.of_bound(&name.service, &name.handler) {
+                Some(recent) => recent.signals().set(counts.gauges(now)),
+                None => unknown.add(&counts),
+            }
+        }
+        self.unknown.set(unknown.gauges(now));
+    }
+
+    pub(crate) fn report_unfinished(&self) -> Vec<UnfinishedReport> {
+        lock(&self.unfinished).report(clock::steady())
     }
 
     /// Sets the memory for recent calls. 0 records none.
@@ -162,6 +257,7 @@ impl Activity {
                 state.last_failure_at = 0;
             }
         }
+        lock(&self.requests).values().for_each(|requests| requests.forget_reasons());
         self.forgettings.fetch_add(1, Ordering::SeqCst);
     }
 
@@ -184,6 +280,8 @@ impl Activity {
                 handler,
                 ended: slots.iter().map(|slot| narrow(slot.ended)).collect(),
                 failed: slots.iter().map(|slot| narrow(slot.failed)).collect(),
+                faulted: slots.iter().map(|slot| narrow(slot.faults())).collect(),
+                failed_attempts: slots.iter().map(|slot| narrow(slot.failed_attempts)).collect(),
                 latencies: SlotCounts::sum(&slots).latencies.by_class(),
                 last_failure: state.last_failure.clone(),
                 last_failure_at: state.last_failure_at,
@@ -205,6 +303,15 @@ impl Activity {
 }
 
 impl Recent {
+    pub(crate) fn signals(&self) -> &HandlerSignals {
+        self.signals.get().unwrap_or(&self.unknown)
+    }
+
+    pub(crate) fn attempt_failed(&self) {
+        self.signals().failed_attempts.increment(1);
+        lock(&self.state).timeline.slot(clock::steady()).failed_attempts += 1;
+    }
+
     /// Counts an invocation that ended in the log.
     pub(crate) fn ended(&self, id: InvocationId, target: &Target, outcome: &Outcome, origin: &Origin) {
         // A timer that moves often would otherwise hide the failures of its handler.
@@ -238,15 +345,30 @@ impl Recent {
     /// Counts a read of a deployment. It keeps neither the call nor its failure, because the key may have been erased
     /// while the read ran.
     pub(crate) fn count_read(&self, outcome: &Outcome) {
-        let mut state = lock(&self.state);
-        let slot = state.timeline.slot(clock::steady());
-        slot.ended += 1;
-        slot.failed += u64::from(outcome.is_failure() && !outcome.is_cancellation());
+        self.count_outcome(lock(&self.state).timeline.slot(clock::steady()), outcome);
     }
 
     /// Records the time that a client waited for a turn.
     pub fn answered(&self, took: Duration) {
-        lock(&self.state).timeline.slot(clock::steady()).latencies.record(took);
+        self.record_duration(lock(&self.state).timeline.slot(clock::steady()), took);
+    }
+
+    fn record_duration(&self, slot: &mut SlotCounts, took: Duration) {
+        slot.latencies.record(took);
+        self.signals().duration.record(took.as_secs_f64());
+    }
+
+    fn count_outcome(&self, slot: &mut SlotCounts, outcome: &Outcome) {
+        slot.ended += 1;
+        if !outcome.is_failure() || outcome.is_cancellation() {
+            return;
+        }
+        slot.failed += 1;
+        if outcome.is_fault() {
+            self.signals().faults.increment(1);
+        } else {
+            slot.refused += 1;
+        }
     }
 
     /// Returns whether to record the call.
@@ -254,14 +376,13 @@ impl Recent {
         let now = clock::steady();
         let state = &mut *lock(&self.state);
         let slot = state.timeline.slot(now);
-        slot.ended += 1;
+        self.count_outcome(slot, outcome);
         if let Some(latency) = latency {
-            slot.latencies.record(latency);
+            self.record_duration(slot, latency);
         }
         if let Some(OutcomeKind::Failure(failure)) = &outcome.kind
-            && !outcome.is_cancellation()
+            && outcome.is_fault()
         {
-            slot.failed += 1;
             failure.message[..failure.message.floor_char_boundary(FAILURE_BYTES_MAX)]
                 .clone_into(&mut state.last_failure);
             state.last_failure_at = clock::wall().0;
@@ -271,12 +392,20 @@ impl Recent {
 }
 
 impl HandlerActivity {
+    /// Returns the faults in each slot. An older build does not tell them from refusals, so all its failures count.
+    pub(crate) fn faults(&self) -> &[u32] {
+        if self.faulted.is_empty() { &self.failed } else { &self.faulted }
+    }
+
     /// Adds another node's statistics. Other builds may report lists of different lengths.
     pub(crate) fn add(&mut self, other: &Self) {
         let sum = |all: &mut Vec<u32>, more: &[u32]| {
             all.resize(all.len().max(more.len()), 0);
             all.iter_mut().zip(more).for_each(|(all, more)| *all = all.saturating_add(*more));
         };
+        self.faulted = self.faults().to_vec();
+        sum(&mut self.faulted, other.faults());
+        sum(&mut self.failed_attempts, &other.failed_attempts);
         sum(&mut self.ended, &other.ended);
         sum(&mut self.failed, &other.failed);
         sum(&mut self.latencies, &other.latencies);
@@ -287,6 +416,7 @@ impl HandlerActivity {
     }
 
     pub(crate) fn document(self) -> Document {
+        let faults = self.faults().to_vec();
         let latencies = Latencies::from_classes(self.latencies);
         Document {
             slot_ms: FINE_MS,
@@ -294,6 +424,8 @@ impl HandlerActivity {
             answered_p99_ms: latencies.quantile_ms(0.99),
             ended: self.ended,
             failed: self.failed,
+            faults,
+            failed_attempts: self.failed_attempts,
         }
     }
 }
@@ -319,6 +451,18 @@ mod tests {
         let report = activity.report().remove(0);
         assert_eq!((report.failed.iter().sum::<u32>(), report.last_failure.as_str()), (1, "no"));
         assert!((1_750.0..2_250.0).contains(&report.document().answered_p50_ms.unwrap()));
+    }
+
+    #[test]
+    fn faults_exclude_refusals_and_cancellations_but_include_timeouts() {
+        let activity = Activity::default();
+        for (code, message) in [(500, "broken"), (408, "timed out"), (422, "no funds"), (409, "cancelled")] {
+            end(&activity, "h", &Outcome::failure(Failure::new(code, message)), &Origin::default());
+        }
+        let report = activity.report().remove(0);
+        let sum = |slots: &[u32]| slots.iter().sum::<u32>();
+        assert_eq!([sum(&report.ended), sum(&report.failed), sum(report.faults())], [4, 3, 2]);
+        assert_eq!(report.last_failure, "timed out");
     }
 
     #[test]

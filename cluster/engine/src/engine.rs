@@ -69,6 +69,7 @@ use std::time::Duration;
 
 use abide_host::admission::{HandlerRequest, admit, check_lengths};
 use abide_host::argument::{self, NewArgument};
+use abide_host::request_log::RequestStage;
 use abide_host::trace::Tracer;
 use abide_host::{Completion, HostHandle, Refusal};
 use abide_inspect::LetterAddress;
@@ -124,7 +125,7 @@ use crate::cluster::wire::PeerRequest;
 use crate::cluster::{Cluster, NotReady, PeerRequester, ReadyScope, Route};
 use crate::driver::DriverHandle;
 use crate::random;
-use crate::request::{Accepted, EngineError, Freshness, InvokeRequest, Pending, Retention};
+use crate::request::{Accepted, CallTimer, EngineError, Freshness, InvokeRequest, Pending, Retention};
 use crate::tasks::Tasks;
 use crate::transport::Transport;
 
@@ -435,6 +436,9 @@ impl Engine {
         if let Some(refusal) = held {
             return Ok((id, self.0.authorizer.call_held(id, invoke, *refusal)));
         }
+        let turn = invoke.target.as_ref().filter(|_| form == Form::Turn);
+        let activity = self.0.router.driver().activity();
+        let timer = turn.and_then(|turn| activity.of_bound(&turn.service, &turn.handler)).map(CallTimer::start);
         let receiver = match freshness {
             _ if Authorizer::intercepts(form, &invoke) => {
                 self.0.authorizer.call(partition, form, invoke, handler, submission)?
@@ -442,7 +446,7 @@ impl Engine {
             Some(freshness) => self.0.router.invoke_read(partition, form, invoke, freshness)?,
             None => self.0.router.invoke_with(partition, form, invoke, submission)?,
         };
-        Ok((id, receiver.counted(self.0.router.callers().enter(form))))
+        Ok((id, receiver.counted(self.0.router.callers().enter(form), timer)))
     }
 
     /// Submits a one-way invocation and returns once it is durable.
@@ -759,6 +763,7 @@ impl Engine {
         request.home = self.0.router.host().locality().near_node(&request, &options, random::u64);
         let admitted = admit(&*executable, index, &options, request, self.0.retention, self.clock(), random::u128);
         let (id, mut invoke) = admitted.map_err(|error| EngineError::invalid(error.to_string()))?;
+        RequestStage::Received { is_send: one_way }.log(id, invoke.target.as_ref());
         self.0.router.host().format().check(&invoke).map_err(|error| Refusal::Invalid(error.into()))?;
         authorize::check_claims(&invoke.headers)?;
         if !self.0.router.host().format().peer_rules().is_empty() {

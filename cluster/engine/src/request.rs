@@ -17,7 +17,7 @@ pub use abide_host::Retention;
 pub(crate) use callers::WaitingCallers;
 pub use freshness::{Freshness, UnknownFreshness};
 pub use pending::Pending;
-pub(crate) use pending::ResultReceiver;
+pub(crate) use pending::{CallTimer, ResultReceiver};
 
 /// A request to invoke a handler.
 #[derive(Clone, Debug, Default, PartialEq)]

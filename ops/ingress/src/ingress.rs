@@ -55,6 +55,7 @@ use abide_engine::metrics::{ListenerMetrics, Rejections};
 use abide_engine::request::EngineError;
 use abide_engine::shutdown::Stop;
 use abide_host::port::Refusal;
+use abide_host::request_log;
 use abide_model::limits;
 pub use axum::Router;
 use axum::extract::ConnectInfo;
@@ -287,7 +288,8 @@ impl IngressState {
             stopped.requested().await;
             stopping.request();
         };
-        let router = settings.router.map(|router| Arc::new(ProgramRouter::new(router)));
+        let router =
+            settings.router.map(|router| Arc::new(ProgramRouter::new(router, self.engine.driver().activity())));
         let service = move |client: IpAddr| {
             let state = Arc::clone(&self);
             let router = router.clone();
@@ -336,10 +338,16 @@ impl IngressState {
                 if let Some(rejection) = error.class().rejection {
                     self.rejections.count(rejection);
                 }
-                answer::error(&error)
+                let answer = answer::error(&error);
+                observed.reject(&directory, &head, answer.status(), &error);
+                answer
             }
         };
         observed.metrics.answered(answer.status().as_u16(), begun.elapsed());
+        if request_log::may_be_enabled() {
+            let invocation = answer.headers().get("x-restate-id").and_then(|id| id.to_str().ok());
+            request_log::log_response(invocation, answer.status().as_u16());
+        }
         observed.span.end(&mut answer);
         answer::restrict_use(&mut answer, allowed_origin.is_some());
         answer::allow_origin(&mut answer, allowed_origin);

@@ -63,7 +63,7 @@ pub enum ProblemKind {
     Paused,
     /// No node has the version of the code that invocations need. Counts invocations.
     Version,
-    /// Many recent calls of a handler have failed. Counts failed calls.
+    /// Many recent calls of a handler have ended with a fault. Counts faults.
     FailureRate,
     /// Attempts fail and are retried. Counts invocations.
     Failing,
@@ -101,12 +101,25 @@ pub enum ProblemKind {
     Import,
     /// A written value loads as another one. Counts nothing.
     ChangedValue,
-    /// Running steps were cut off within the last hour, so they run again. Counts steps.
+    /// Running steps were cut off within the last hour, so they run again. Counts the steps that are known.
     CutOff,
+    /// Invocations of a handler have waited for a key, a slot or a permit. Counts invocations.
+    Backlog,
+    /// The ingress has rejected many recent requests with 401, 429 or 503. Counts requests.
+    Rejected,
     /// A kind of a later build.
     #[default]
     #[serde(other)]
     Unknown,
+}
+
+impl ProblemRow {
+    /// Returns the unit of [`Self::count`], unless the problem counts nothing or its count is unknown.
+    #[must_use]
+    pub fn counted_unit(&self) -> Option<&'static str> {
+        let is_unknown = self.kind == ProblemKind::CutOff && self.count == 0;
+        self.kind.unit().filter(|_| !is_unknown)
+    }
 }
 
 impl ProblemKind {
@@ -125,6 +138,8 @@ impl ProblemKind {
             Self::Schedule | Self::StaleSchedule => "ops/manual/src/guides/schedules.md",
             Self::DeadLetters => "ops/manual/src/guides/errors.md#redrive-a-dead-letter",
             Self::Silent => "ops/manual/src/operate/alerts.md#abidestepsilent",
+            Self::Backlog => "ops/manual/src/operate/alerts.md#abidequeuegrowing",
+            Self::Rejected => "ops/manual/src/operate/alerts.md#abiderequestsrejected",
             Self::Mailbox => "ops/manual/src/reference/limits.md#mailboxes",
             Self::ChangedValue => "ops/manual/src/guides/state.md#stored-and-refused-values",
             Self::Import => "ops/manual/src/operate/import.md",
@@ -148,11 +163,11 @@ impl ProblemKind {
     pub const fn unit(self) -> Option<&'static str> {
         match self {
             Self::Paused | Self::Version | Self::Failing | Self::Mailbox | Self::WorkWithoutCode => Some("invocation"),
-            Self::Deadlock | Self::Prepared | Self::Silent | Self::Import => Some("invocation"),
+            Self::Deadlock | Self::Prepared | Self::Silent | Self::Import | Self::Backlog => Some("invocation"),
             Self::Duplicates => Some("value"),
             Self::CutOff => Some("step"),
             Self::Subscription => Some("unread record"),
-            Self::ClosedLimit => Some("request"),
+            Self::ClosedLimit | Self::Rejected => Some("request"),
             Self::Erasure => Some("erasure"),
             Self::StateWithoutCode => Some("object"),
             Self::FailureRate => Some("failure"),

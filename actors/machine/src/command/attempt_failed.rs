@@ -32,7 +32,7 @@ use abide_model::view::ReadError;
 use crate::rule::accept::{self, First};
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::control::kept;
-use crate::rule::{complete, erasure, line, mailbox, part, permit, postpone, retries, start, trace};
+use crate::rule::{complete, erasure, handled, line, mailbox, part, permit, postpone, retries, start, trace};
 use crate::txn::Txn;
 
 pub(super) fn apply(txn: &mut Txn<'_>, request: u64, failed: AttemptFailed) -> Result<(), ReadError> {
@@ -91,16 +91,26 @@ pub(super) fn apply(txn: &mut Txn<'_>, request: u64, failed: AttemptFailed) -> R
     }
     if !failed.uncounted {
         row.failures += 1;
+        start::report_failure(txn, id, &row);
     }
     row.last_failure = Some(failed.failure.clone().unwrap_or_default());
     record(txn, id, &mut row, &failed)?;
+    // A wake without a due time belongs to a panic, which may have struck in the middle of the code for a result.
+    let waits_for_step = row.retry_wake().is_some_and(|wake| wake.due > 0);
     if let Some(wake) = row.retry_wake().filter(|_| !matches!(failed.next, Some(Next::Fail(_))))
         && retries::has_arrived(txn, id, &row, &wake.awaiting, wake.seen)?
     {
         let awaited = wake.awaiting.completions.clone();
+        let seen = wake.seen;
+        if waits_for_step {
+            handled::record_seen(txn, id, &mut row, seen)?;
+        }
         permit::release_steps(txn, id, &mut row, |claim| !awaited.contains(&claim.request.completion));
         start::start(txn, id, &mut row);
         return Ok(());
+    }
+    if waits_for_step {
+        handled::record_all(txn, &mut row);
     }
     match failed.next {
         Some(Next::RetryAfter(ms)) => {

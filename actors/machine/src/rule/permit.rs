@@ -60,7 +60,8 @@ pub(crate) fn claim(
     request: PermitRequest,
     for_step: bool,
 ) {
-    let claim = PermitClaim { request, ticket: txn.next_incarnation(), for_step, granted: false };
+    let since = if txn.has_level(level::PERMIT_WAIT_TIMES) { txn.now().0 } else { 0 };
+    let claim = PermitClaim { request, ticket: txn.next_incarnation(), for_step, granted: false, since };
     send_claim(txn, PermitAction::Request, id, &claim);
     row.permits.push(claim);
 }
@@ -154,6 +155,9 @@ pub(crate) fn notify_acquired(
 fn send_claim(txn: &mut Txn<'_>, action: PermitAction, id: InvocationId, claim: &PermitClaim) {
     let claimant = Claimant { invocation: Bytes::copy_from_slice(&id.to_bytes()), ticket: claim.ticket };
     send(txn, action, claim.request.limit.clone(), claimant);
+    if !claim.granted {
+        txn.emit(Effect::WaitChanged { invocation: id });
+    }
 }
 
 /// Ends the claims of steps that match `ends`.
@@ -242,6 +246,7 @@ fn granted(txn: &mut Txn<'_>, grant: PermitMessage) -> Result<(), ReadError> {
         return Ok(());
     }
     row.permits[place].granted = true;
+    txn.emit(Effect::WaitChanged { invocation: id });
     let PermitClaim { request, for_step, .. } = row.permits[place].clone();
     if !for_step {
         if request.limit.is_rate() {

@@ -64,11 +64,21 @@ pub(crate) fn rest(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow,
     if matches!(status, Status::Paused(_)) && wakes_for.is_none() {
         permit::leave_queues(txn, id, row);
     }
+    if matches!(status, Status::BackingOff(_)) {
+        txn.emit(Effect::WaitChanged { invocation: id });
+    }
     row.status = Some(status);
     row.modified_at = txn.now().0;
     txn.delete::<Ready>(&id);
     txn.put::<Invocations>(&id, row);
     txn.emit(Effect::AttemptStopped { invocation: id });
+}
+
+/// Tells the leader's statistics that an attempt or a step has failed.
+pub(crate) fn report_failure(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) {
+    let Some(target) = &row.target else { return };
+    txn.emit(Effect::AttemptFailed { service: target.service.clone(), handler: target.handler.clone() });
+    txn.emit(Effect::WaitChanged { invocation: id });
 }
 
 /// Adds the attempt to the bounded history of failures. The caller writes the row.

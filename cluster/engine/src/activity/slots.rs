@@ -22,6 +22,11 @@ const TIERS: [(u64, u64); 2] = [(FINE_MS, SLOTS_MAX), (COARSE_MS, HISTORY.as_sec
 pub(crate) struct SlotCounts {
     pub(super) ended: u64,
     pub(super) failed: u64,
+    /// The failures that were no faults. Older builds send none, so all their failures count as faults.
+    #[serde(default)]
+    pub(super) refused: u64,
+    #[serde(default)]
+    pub(super) failed_attempts: u64,
     pub(super) latencies: Latencies,
 }
 
@@ -29,7 +34,13 @@ impl SlotCounts {
     pub(crate) fn add(&mut self, other: &Self) {
         self.ended += other.ended;
         self.failed += other.failed;
+        self.refused += other.refused;
+        self.failed_attempts += other.failed_attempts;
         self.latencies.add(&other.latencies);
+    }
+
+    pub(super) fn faults(&self) -> u64 {
+        self.failed.saturating_sub(self.refused)
     }
 
     pub(crate) fn sum(slots: &[Self]) -> Self {
@@ -40,7 +51,8 @@ impl SlotCounts {
 
     pub(crate) fn document(&self) -> Throughput {
         let [p50_ms, p90_ms, p99_ms] = [0.5, 0.9, 0.99].map(|part| self.latencies.quantile_ms(part));
-        Throughput { ended: self.ended, failed: self.failed, p50_ms, p90_ms, p99_ms }
+        let Self { ended, failed, failed_attempts, .. } = *self;
+        Throughput { ended, failed, faults: self.faults(), failed_attempts, p50_ms, p90_ms, p99_ms }
     }
 }
 

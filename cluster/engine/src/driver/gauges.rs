@@ -1,18 +1,22 @@
 //! Refreshes the gauges and warns of crowded mailboxes. Read errors are ignored, because the next command reports them.
 
 mod counts;
+mod hindered;
+mod letters;
 mod pending;
 mod permits;
 mod postponed;
+mod scans;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use abide_model::effect::Effect;
 use abide_model::id::{Millis, NodeId, PartitionId};
 use abide_model::table::key::KeyWriter;
-use abide_model::table::{LetterBounds, LetterBoundsRow, StatusKind, Table as _, TimerKind, Timers};
+use abide_model::table::{LetterBounds, Table as _, TimerKind, Timers};
 use abide_model::view::{RawView, View as _};
 use abide_partition::Stats;
 use tokio::time::Instant;
@@ -21,22 +25,28 @@ use super::attempts::Attempts;
 use super::periodic::Periodic;
 use super::replicas::Replicas;
 use super::requests::Requests;
+use crate::activity::DriverShare;
 use crate::clock;
 use crate::cluster::{Cluster, LastStatus, node_of};
 use crate::metrics::DriverMetrics;
-use counts::InvocationCounts;
-use pending::OldestPending;
 use permits::PermitCounts;
-use postponed::PostponedCount;
+use scans::{LeaderScans, PartitionTotals};
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two slices of a new leader's pass over its invocations.
+const SLICE_INTERVAL: Duration = Duration::from_millis(20);
 /// Time between two warnings of the same severity for one partition.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const TIMERS_COUNTED_MAX: u64 = 1_000;
 
 pub(super) struct Gauges {
     refresh: Periodic,
-    invocations: BTreeMap<PartitionId, InvocationScans>,
+    slice: Periodic,
+    /// Whether a partition's first pass is incomplete.
+    is_passing: bool,
+    driver: usize,
+    hosted: BTreeSet<PartitionId>,
+    led: BTreeMap<PartitionId, LeaderScans>,
     permits: BTreeMap<PartitionId, PermitCounts>,
     /// The time of the last warning, by partition and by whether the mailbox was full.
     mailbox_warnings: BTreeMap<(PartitionId, bool), Instant>,
@@ -44,18 +54,15 @@ pub(super) struct Gauges {
     metrics: Arc<DriverMetrics>,
 }
 
-#[derive(Default)]
-struct InvocationScans {
-    counts: InvocationCounts,
-    pending: OldestPending,
-    postponed: PostponedCount,
-}
-
 impl Gauges {
-    pub(super) fn new(cluster: &Cluster, metrics: &Arc<DriverMetrics>, now: Instant) -> Self {
+    pub(super) fn new(cluster: &Cluster, metrics: &Arc<DriverMetrics>, driver: usize, now: Instant) -> Self {
         Self {
             refresh: Periodic::new(REFRESH_INTERVAL, now),
-            invocations: BTreeMap::new(),
+            slice: Periodic::new(SLICE_INTERVAL, now),
+            is_passing: false,
+            driver,
+            hosted: BTreeSet::new(),
+            led: BTreeMap::new(),
             permits: BTreeMap::new(),
             mailbox_warnings: BTreeMap::new(),
             cluster: cluster.clone(),
@@ -63,18 +70,64 @@ impl Gauges {
         }
     }
 
+    pub(super) fn lead(&mut self, id: PartitionId) {
+        if id != PartitionId::META {
+            self.led.insert(id, LeaderScans::default());
+            self.is_passing = true;
+        }
+    }
+
+    pub(super) fn abandon(&mut self, id: PartitionId) {
+        self.led.remove(&id);
+    }
+
+    /// Follows the invocations that wait for a permit or keep failing.
+    #[inline]
+    pub(super) fn observe(&mut self, id: PartitionId, effect: &Effect, replicas: &Replicas) {
+        let (Effect::WaitChanged { invocation }
+        | Effect::Appended { invocation, .. }
+        | Effect::AttemptStopped { invocation }
+        | Effect::Start { invocation }
+        | Effect::Abort { invocation, .. }
+        | Effect::Completed { invocation, expires_at: None, .. }) = *effect
+        else {
+            return;
+        };
+        let Some(LeaderScans { hindered, .. }) = self.led.get_mut(&id) else { return };
+        if matches!(effect, Effect::Completed { .. }) {
+            hindered.on_completed(invocation);
+        } else if matches!(effect, Effect::WaitChanged { .. }) || hindered.contains(invocation) {
+            hindered.on_wait_changed(invocation, replicas.view(id));
+        }
+    }
+
+    /// Reads one slice. A partition with few invocations needs only one, so the next one follows at once.
+    fn continue_passes(&mut self, replicas: &Replicas) {
+        for (id, scans) in &mut self.led {
+            scans.hindered.continue_pass(replicas.view(*id));
+            if !scans.hindered.is_complete() {
+                return;
+            }
+        }
+        self.is_passing = false;
+    }
+
     pub(super) fn refresh(&mut self, replicas: &Replicas, attempts: &Attempts, requests: &mut Requests) {
-        if !self.refresh.take(Instant::now()) {
+        let now = Instant::now();
+        if self.is_passing && self.slice.take(now) {
+            self.continue_passes(replicas);
+        }
+        if !self.refresh.take(now) {
             return;
         }
-        requests.renew_flow_samples();
+        requests.renew_statistics();
         let space = self.cluster.space();
         self.metrics.set_disk_space(space.free, space.reserve);
         self.report_mailboxes(replicas);
         self.report_permits(replicas);
         attempts.set_gauges();
         self.metrics.set_clock(clock::off(), clock::ahead());
-        self.invocations.retain(|id, _| {
+        self.hosted.retain(|id| {
             let is_hosted = replicas.get(*id).is_some();
             if !is_hosted {
                 self.metrics.clear_replica(*id);
@@ -82,30 +135,35 @@ impl Gauges {
             is_hosted
         });
         let reports = self.cluster.statuses();
+        let mut share = DriverShare::default();
         for (id, partition) in replicas.iter() {
             let stats = partition.stats();
             let view = partition.view();
             self.metrics.set_replica(id, &stats);
             self.metrics.set_follower_lag(id, follower_lag(id, &stats, &reports));
             self.metrics.set_timers_due(id, count_due_timers(view, stats.timers_from, clock::now()));
-            let letters = count_dead_letters(view);
-            self.metrics.set_letters(id, letters.count, letters.dropped);
+            let letters = view.all::<LetterBounds>().unwrap_or_default();
+            let stored = letters.iter().map(|(_, bounds)| bounds.count).sum();
+            self.metrics.set_letters(id, stored, letters.iter().map(|(_, bounds)| bounds.dropped).sum());
             let erasures = abide_inspect::unfinished_erasures(view).unwrap_or_default();
             self.metrics.set_erasures(id, erasures.len() as u64);
-            let InvocationScans { counts, pending, postponed } = self.invocations.entry(id).or_default();
-            if stats.leading {
-                counts.refresh(view);
-            } else {
-                *counts = InvocationCounts::default();
+
+            self.hosted.insert(id);
+            let mut totals = PartitionTotals::default();
+            if let Some(scans) = self.led.get_mut(&id) {
+                totals = scans.refresh(view, &letters, &mut share.handlers);
+                share.counted.extend(scans.hindered.is_complete().then_some(id));
             }
-            let totals = counts.totals();
-            let has_pending = totals.get(&StatusKind::Queued).is_some_and(|count| *count > 0);
-            let since = if has_pending { pending.refresh(view) } else { None };
-            self.metrics.set_pending_age(id, since.map_or(0, |since| clock::now().0.saturating_sub(since.0) / 1_000));
-            let has_retries = totals.get(&StatusKind::BackingOff).is_some_and(|count| *count > 0);
-            self.metrics.set_postponed(id, if has_retries { postponed.refresh(view).unwrap_or_default() } else { 0 });
-            self.metrics.set_invocations(id, &totals);
+            let pending_ms = totals.pending_since.map_or(0, |since| clock::now().0.saturating_sub(since.0));
+            self.metrics.set_pending_age(id, pending_ms / 1_000);
+            self.metrics.set_postponed(id, totals.postponed);
+            self.metrics.set_invocations(id, &totals.invocations);
         }
+        // All drivers share the slots.
+        if self.driver == 0 {
+            attempts.add_slot_waits(&mut share.handlers);
+        }
+        requests.activity().publish_unfinished(self.driver, share);
     }
 
     /// Counts the permits in each partition that this node leads, and resets the gauges of the others.
@@ -171,15 +229,6 @@ fn count_due_timers(view: &dyn RawView, from: Millis, now: Millis) -> u64 {
         if count < TIMERS_COUNTED_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
     count
-}
-
-fn count_dead_letters(view: &dyn RawView) -> LetterBoundsRow {
-    let mut total = LetterBoundsRow::default();
-    for (_, bounds) in view.all::<LetterBounds>().unwrap_or_default() {
-        total.count += bounds.count;
-        total.dropped += bounds.dropped;
-    }
-    total
 }
 
 #[cfg(test)]

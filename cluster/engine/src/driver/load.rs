@@ -6,12 +6,12 @@ use std::ops::ControlFlow;
 
 use abide_host::{HostEvent, Queued, StartAttempt};
 use abide_model::collection::StoredCollections;
-use abide_model::command::{Access, Form, Priority, Target};
+use abide_model::command::{Access, Form, Next, Priority, Target};
 use abide_model::effect::Work;
-use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
+use abide_model::id::{ActivationId, InvocationId, Millis, ObjectId, PartitionId};
 use abide_model::table::{
-    self, Completions, Fields, InvocationRow, Invocations, Journals, Lane, Lanes, MailboxPosition, MailboxRow,
-    Mailboxes, ObjectRow, Objects, Status, Table,
+    self, Completions, Failures, Fields, InvocationRow, Invocations, Journals, Lane, Lanes, MailboxPosition,
+    MailboxRow, Mailboxes, ObjectRow, Objects, Status, Table,
 };
 use abide_model::view::{RawView, ReadError, View as _};
 use abide_partition::Partition;
@@ -95,6 +95,29 @@ pub(super) fn with_target<T>(
         Some(flow) => read_row(&flow.row),
         None => read_row(&Invocations::decode_value(&encoded)?),
     })
+}
+
+/// Returns the time at which an attempt became due. A new leader overwrites that time in the row, so the result comes
+/// from the event that has caused the attempt: the start, the latest entry or the latest failure.
+pub(super) fn due_since(view: &dyn RawView, id: InvocationId, row: &InvocationRow) -> Millis {
+    let mut since = row.started_at.max(row.created_at);
+    // A store that fails to read stops the driver at the next command.
+    if row.journal_len > 1
+        && let Ok(Some(entry)) = view.get::<Journals>(&(id, row.journal_len - 1))
+    {
+        since = since.max(entry.appended_at);
+    }
+    if row.has_failures
+        && let Ok(Some(history)) = view.get::<Failures>(&id)
+        && let Some(failed) = history.attempts.last()
+    {
+        let due = match failed.next {
+            Some(Next::RetryAfter(ms)) => failed.at.saturating_add(ms),
+            Some(Next::Pause(_) | Next::Fail(_)) | None => row.modified_at,
+        };
+        since = since.max(due);
+    }
+    Millis(since.min(row.modified_at))
 }
 
 /// Returns whether reads of `object` must wait for a prepared part.
@@ -201,6 +224,7 @@ pub(super) fn attempt(
         failures: row.failures,
         last_failure: row.last_failure.clone().filter(|_| row.failures > 0),
         retries: row.retries.clone(),
+        handled_len: row.handled_len,
         journal: if is_flow { journal } else { Vec::new() },
         stored,
         fields,

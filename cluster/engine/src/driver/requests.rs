@@ -433,8 +433,13 @@ impl Requests {
         }
     }
 
-    /// Renews the budget for sampling flows. Call it once per second.
-    pub(super) fn renew_flow_samples(&mut self) {
+    pub(super) fn count_failed_attempt(&mut self, service: &str, handler: &str) {
+        self.completions.count_failed_attempt(service, handler);
+    }
+
+    /// Renews the budget for sampling flows, and adds the series of new handlers. Call it once per second.
+    pub(super) fn renew_statistics(&mut self) {
+        self.completions.follow_registry();
         self.flow_times.next_second();
     }
 

@@ -1,5 +1,6 @@
 //! Summarizes current problems and activity across all partitions.
 
+mod backlogs;
 mod changed_values;
 mod deadlocks;
 mod duplicates;
@@ -12,6 +13,7 @@ mod indexes;
 mod interruptions;
 mod prepared;
 mod projections;
+mod rejections;
 mod silence;
 mod stranded;
 
@@ -120,6 +122,8 @@ impl Overview {
         let silences = silence::rows(reports.iter().flat_map(|(_, report)| report.silent.clone()), now.at);
         let changed = changed_values::rows(reports.iter().flat_map(|(_, report)| &report.changed_values).collect());
         let interruptions = interruptions::rows(reports.iter().flat_map(|(_, report)| &report.interruptions));
+        let waiting: Vec<_> = reports.iter().flat_map(|(_, report)| report.unfinished.clone()).collect();
+        let requests: Vec<_> = reports.iter().flat_map(|(_, report)| report.requests.clone()).collect();
         let activity: Vec<_> = reports
             .into_iter()
             .flat_map(|(node, report)| report.handlers.into_iter().map(move |it| (node, it)))
@@ -155,9 +159,14 @@ impl Overview {
         mailboxes.sort_by_key(|mailbox| Reverse(mailbox.queued));
         now.mailboxes = truncated(&mut now, mailboxes, QUEUES_MAX);
         now.problems.extend(now.mailboxes.iter().map(mailbox_row));
-        let failed = [failures::rates(&activity, now.at), failures::letters(letters), failures::schedules(schedules)];
+        let mut letters = failures::letters(letters);
+        failures::name_handlers(&mut letters, &waiting);
+        let failed = [failures::rates(&activity, now.at), letters, failures::schedules(schedules)];
+        now.handlers = with_activity(tally.handlers(), activity.into_iter().map(|(_, report)| report).collect());
+        let backlogs = backlogs::add(&mut now, &waiting);
         let unfinished = erasures::rows(erasures, now.at);
-        let others = [silences, changed, interruptions, unfinished, indexes, projections];
+        let others =
+            [backlogs, rejections::rows(&requests), silences, changed, interruptions, unfinished, indexes, projections];
         for mut rows in failed.into_iter().chain(others).chain(self.stranded(&tally).await) {
             rows.sort_by_key(|row| (row.severity, Reverse(row.count)));
             let rows = truncated(&mut now, rows, ROWS_MAX);
@@ -177,8 +186,7 @@ impl Overview {
                 ..ProblemRow::default()
             });
         }
-        let handlers = with_activity(tally.handlers(), activity.into_iter().map(|(_, report)| report).collect());
-        Now { handlers, silent, ..now }
+        Now { silent, ..now }
     }
 
     /// Returns the data of the partitions that respond, and the names of the others.
@@ -284,8 +292,11 @@ impl Overview {
 
     pub(super) fn own_activity(&self) -> Activities {
         let steps = self.router.host().containment().silent_steps();
+        let activity = self.router.driver().activity();
         Activities {
-            handlers: self.router.driver().activity().report(),
+            handlers: activity.report(),
+            unfinished: activity.report_unfinished(),
+            requests: activity.report_requests(),
             silent: silence::own(steps, self.inspection.deployments.silent_handlers(), clock::now()),
             busy_deployments: self.inspection.deployments.busy_deployments(),
             changed_values: changed_values::own(&self.registry),
@@ -321,14 +332,16 @@ impl Overview {
             TroubleKind::Paused => (ProblemKind::Paused, Severity::Bad, "paused", "resume"),
             TroubleKind::Version => (ProblemKind::Version, Severity::Bad, "backing-off", "list"),
             TroubleKind::Failing | TroubleKind::Held => {
-                (ProblemKind::Failing, Severity::Warning, "backing-off", "list")
+                // A healthy program has some retries.
+                let severity = if affected.keeps_failing { Severity::Warning } else { Severity::Note };
+                (ProblemKind::Failing, severity, "backing-off", "list")
             }
         };
         let mut filter = format!("status={status} service={} handler={}", cause.service, cause.handler);
         if !cause.failure.is_empty() {
             filter.push_str(&format!(" error=\"{}\"", cause.failure));
         }
-        let Affected { count, oldest, since } = affected;
+        let Affected { count, oldest, since, .. } = affected;
         let target = why.links.first()?.target.clone();
         let row = ProblemRow {
             kind,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::port::ReadCounter;
-use abide_model::command::Outcome;
+use abide_model::command::{Form, Outcome};
 use abide_model::id::PartitionId;
 use abide_model::table::StatusKind;
 use abide_partition::{Dropped, Stats};
@@ -41,6 +41,7 @@ pub struct DriverMetrics {
 
 struct PartitionMetrics {
     divergence: Counter,
+    failovers: Counter,
     apply_lag: Gauge,
     overlay_bytes: Gauge,
     timers_due: Gauge,
@@ -67,6 +68,7 @@ impl DriverMetrics {
             let partition = partition.to_string();
             PartitionMetrics {
                 divergence: counter!("abide_replica_divergence_total", "partition" => partition.clone()),
+                failovers: counter!("abide_partition_failovers_total", "partition" => partition.clone()),
                 apply_lag: gauge!("abide_apply_lag_entries", "partition" => partition.clone()),
                 overlay_bytes: gauge!("abide_overlay_bytes", "partition" => partition.clone()),
                 timers_due: gauge!("abide_timers_due", "partition" => partition.clone()),
@@ -208,6 +210,13 @@ impl DriverMetrics {
         }
     }
 
+    /// Counts an election that this node has won without a transfer from the previous leader.
+    pub fn failed_over(&self, partition: PartitionId) {
+        if let Some(metrics) = self.partitions.get(&partition) {
+            metrics.failovers.increment(1);
+        }
+    }
+
     pub fn message_dropped(&self, dropped: Dropped) {
         self.messages_dropped[dropped as usize].increment(1);
     }
@@ -330,7 +339,14 @@ impl Completions {
         &self.activity
     }
 
-    /// Rebuilds the counters after deployments have changed the registry.
+    /// Rebuilds the counters if deployments have changed the registry.
+    #[inline]
+    pub(crate) fn follow_registry(&mut self) {
+        if self.registry.revision() != self.revision {
+            self.renew();
+        }
+    }
+
     fn renew(&mut self) {
         // Read the revision first, so a concurrent change causes another rebuild.
         self.revision = self.registry.revision();
@@ -339,7 +355,11 @@ impl Completions {
             let service = service.descriptor();
             let handlers = service.handlers.iter().map(|handler| {
                 let counters = OutcomeCounters::new(&service.name, &handler.name);
-                (handler.name.clone(), (counters, activity.of(&service.name, &handler.name)))
+                let recent = activity.of(&service.name, &handler.name);
+                if handler.form == Form::Flow {
+                    recent.signals().expect_permits();
+                }
+                (handler.name.clone(), (counters, recent))
             });
             (service.name.clone(), handlers.collect())
         });
@@ -348,9 +368,7 @@ impl Completions {
 
     /// Counts a completion, and passes the handler's statistics to `record`.
     pub fn count(&mut self, service: &str, handler: &str, outcome: &Outcome, record: impl FnOnce(&Recent)) {
-        if self.registry.revision() != self.revision {
-            self.renew();
-        }
+        self.follow_registry();
         let known = self.services.get(service).and_then(|handlers| handlers.get(handler));
         if let Some((_, recent)) = known {
             record(recent);
@@ -359,5 +377,12 @@ impl Completions {
         }
         let counters = known.map_or(&self.unknown, |(counters, _)| counters);
         counters.count(outcome);
+    }
+
+    pub(crate) fn count_failed_attempt(&mut self, service: &str, handler: &str) {
+        self.follow_registry();
+        if let Some(recent) = self.activity.of_unbound(service, handler) {
+            recent.attempt_failed();
+        }
     }
 }

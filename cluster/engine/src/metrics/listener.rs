@@ -1,11 +1,13 @@
 //! Metrics of the listeners: requests, refusals and connections.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
-/// The label of services and handlers that are not bound.
-pub const UNKNOWN: &str = "unknown";
+use crate::activity::{Activity, RecentRequests, RejectedStatus};
+
+pub use crate::activity::UNKNOWN;
 
 /// The reason why a listener rejected a request or connection before it reached the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,10 +150,18 @@ impl Drop for InFlight {
 pub struct HandlerMetrics {
     classes: [Counter; 4],
     seconds: Histogram,
+    /// `None` if rejections are no sign of an incident.
+    requests: Option<Arc<RecentRequests>>,
 }
 
 impl HandlerMetrics {
-    /// Registers the metrics of a bound handler, or of [`UNKNOWN`].
+    /// Registers the metrics of a handler or an operation that the program's clients use.
+    #[must_use]
+    pub fn with_rejections(service: &str, handler: &str, activity: &Activity) -> Self {
+        Self { requests: Some(activity.requests_of(service, handler)), ..Self::new(service, handler) }
+    }
+
+    /// Registers metrics that ignore rejections. Those of [`UNKNOWN`] names and of health checks are ordinary.
     #[must_use]
     pub fn new(service: &str, handler: &str) -> Self {
         let class = |class: &'static str| {
@@ -162,6 +172,14 @@ impl HandlerMetrics {
             classes: [class("2xx"), class("4xx"), class("5xx"), class("other")],
             seconds: histogram!("abide_ingress_request_seconds",
                 "service" => service.to_owned(), "handler" => handler.to_owned()),
+            requests: None,
+        }
+    }
+
+    /// Counts a request that the node itself has refused, in addition to [`Self::answered`].
+    pub fn refused(&self, status: u16, reason: impl FnOnce() -> String) {
+        if let Some((requests, status)) = self.requests.as_ref().zip(RejectedStatus::of(status)) {
+            requests.rejected(status, reason);
         }
     }
 
@@ -175,5 +193,8 @@ impl HandlerMetrics {
         };
         self.classes[class].increment(1);
         self.seconds.record(elapsed.as_secs_f64());
+        if let Some(requests) = &self.requests {
+            requests.answered();
+        }
     }
 }

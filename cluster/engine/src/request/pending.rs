@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use abide_host::{Completion, Refusal};
@@ -9,8 +10,10 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
+use tokio::time::Instant;
 
 use super::callers::WaitingCaller;
+use crate::activity::Recent;
 
 pub(crate) type ResultReceiver = oneshot::Receiver<Result<Completion, Refusal>>;
 
@@ -26,6 +29,19 @@ type Retry = Box<dyn FnOnce(Refusal) -> ResultReceiver + Send + Sync>;
 pub struct Pending {
     state: PendingState,
     _caller: WaitingCaller,
+    timer: Option<CallTimer>,
+}
+
+/// Measures the call of a turn, which may end without an entry in the log.
+pub(crate) struct CallTimer {
+    recent: Arc<Recent>,
+    begun: Instant,
+}
+
+impl CallTimer {
+    pub(crate) fn start(recent: Arc<Recent>) -> Self {
+        Self { recent, begun: Instant::now() }
+    }
 }
 
 enum PendingState {
@@ -63,12 +79,12 @@ impl JoiningCall {
 
 impl Pending {
     fn new(state: PendingState) -> Self {
-        Self { state, _caller: WaitingCaller::default() }
+        Self { state, _caller: WaitingCaller::default(), timer: None }
     }
 
-    /// Makes a stopping node wait for this call.
-    pub(crate) fn counted(self, caller: WaitingCaller) -> Self {
-        Self { state: self.state, _caller: caller }
+    /// Makes a stopping node wait for this call, and records its duration with `timer`.
+    pub(crate) fn counted(self, caller: WaitingCaller, timer: Option<CallTimer>) -> Self {
+        Self { state: self.state, _caller: caller, timer }
     }
 
     pub(crate) fn with_retry(
@@ -117,10 +133,21 @@ impl Future for Pending {
     type Output = Result<Result<Completion, Refusal>, RecvError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let (receiver, retry) = match &mut self.state {
-            PendingState::Submitted { receiver, retry } => (receiver, retry),
-            PendingState::Checked(result) => return result.get_mut().as_mut().poll(cx).map(Ok),
-            PendingState::Joining(call) => return call.poll(cx),
+        let response = ready!(self.state.poll(cx));
+        // An answer from a stored result is not another execution.
+        if let (Some(timer), Ok(Ok(Completion { expires_at: None, .. }))) = (self.timer.take(), &response) {
+            timer.recent.answered(timer.begun.elapsed());
+        }
+        Poll::Ready(response)
+    }
+}
+
+impl PendingState {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<<Pending as Future>::Output> {
+        let (receiver, retry) = match self {
+            Self::Submitted { receiver, retry } => (receiver, retry),
+            Self::Checked(result) => return result.get_mut().as_mut().poll(cx).map(Ok),
+            Self::Joining(call) => return call.poll(cx),
         };
         let response = ready!(Pin::new(&mut *receiver).poll(cx));
         let refusal = match &response {

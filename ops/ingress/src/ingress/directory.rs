@@ -16,7 +16,7 @@ use abide_sdk::service::Options;
 use abide_sdk::service::{Kind, Media, Payload, ServiceDescriptor};
 use http::HeaderValue;
 
-use abide_engine::activity::{Activity, Recent};
+use abide_engine::activity::Activity;
 use abide_engine::engine::is_watchable_turn;
 use abide_engine::metrics::{HandlerMetrics, UNKNOWN};
 use abide_engine::request::anonymous;
@@ -126,8 +126,6 @@ pub(super) struct PublicHandler {
     /// Whether this is a workflow's `run` handler.
     pub(super) run: bool,
     pub(super) metrics: HandlerMetrics,
-    /// The statistics of a turn, whose latency the ingress measures.
-    pub(super) recent: Option<Arc<Recent>>,
 }
 
 /// The content type of a handler's responses.
@@ -161,6 +159,7 @@ impl HandlerDirectory {
         let public = services.iter().filter(|(_, service)| !service.handlers.is_empty());
         let mut public_services: Vec<_> = public.map(|(name, _)| name.clone()).collect();
         public_services.sort();
+        let operation = |name| HandlerMetrics::with_rejections(PLATFORM, name, activity);
         Self {
             has_requirements: services.values().any(|service| service.has_requirements),
             has_authorize: descriptors.iter().any(|descriptor| descriptor.has_authorize()),
@@ -169,15 +168,15 @@ impl HandlerDirectory {
             services,
             public_services,
             unknown: HandlerMetrics::new(UNKNOWN, UNKNOWN),
-            transactions: HandlerMetrics::new(PLATFORM, "transaction"),
-            batches: HandlerMetrics::new(PLATFORM, "batch"),
-            results: HandlerMetrics::new(PLATFORM, "result"),
-            lookups: HandlerMetrics::new(PLATFORM, "lookup"),
-            awakeables: HandlerMetrics::new(PLATFORM, "awakeable"),
-            signals: HandlerMetrics::new(PLATFORM, "signal"),
-            index_queries: HandlerMetrics::new(PLATFORM, "index"),
+            transactions: operation("transaction"),
+            batches: operation("batch"),
+            results: operation("result"),
+            lookups: operation("lookup"),
+            awakeables: operation("awakeable"),
+            signals: operation("signal"),
+            index_queries: operation("index"),
             health_checks: HandlerMetrics::new(PLATFORM, "health"),
-            live: HandlerMetrics::new(PLATFORM, "live"),
+            live: operation("live"),
         }
     }
 
@@ -242,8 +241,7 @@ impl ServiceEntry {
                 argument_warning: Once::new(),
                 credentials: options.credentials.unwrap_or(&PASSED_BY_DEFAULT),
                 run: handler.access == Access::Workflow,
-                metrics: HandlerMetrics::new(&descriptor.name, &handler.name),
-                recent: (handler.form == Form::Turn).then(|| activity.of(&descriptor.name, &handler.name)),
+                metrics: HandlerMetrics::with_rejections(&descriptor.name, &handler.name, activity),
             };
             (handler.name.clone(), entry)
         });

@@ -148,7 +148,6 @@ mod tests {
             argument_warning: std::sync::Once::new(),
             credentials,
             run: false,
-            recent: None,
             metrics,
         };
         for_handlers(&head, &[&handler], true, None)

@@ -1,6 +1,6 @@
 //! Serves the paths that invoke a handler: calls, sends, watches and streams.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use abide_api::Time;
 use abide_engine::delay;
@@ -161,10 +161,9 @@ impl IngressState {
         handler: &PublicHandler,
         caller: &IngressCaller,
     ) -> Result<BufferedResponse, IngressError> {
-        let begun = Instant::now();
         let (invocation, result) = self.engine.call(invoke)?;
         let result = result.await.unwrap_or(Err(Refusal::OutcomeUnknown));
-        let mut completion = completion_of(handler, invocation, result, begun)?;
+        let mut completion = completion_of(handler, invocation, result)?;
         if caller.is_visitor() {
             visitor::conceal(&mut completion.outcome);
         }
@@ -184,7 +183,6 @@ impl IngressState {
         send: bool,
         handler: Option<&PublicHandler>,
     ) -> Result<BufferedResponse, IngressError> {
-        let begun = Instant::now();
         let delivery = if send { Delivery::OneWay } else { Delivery::Call };
         let mut outcome = Err(ItemError::Engine(Refusal::OutcomeUnknown.into()));
         self.engine.batch(vec![ItemRequest { invoke, retry_age: Some(age) }], delivery, |_, it| outcome = it).await;
@@ -192,7 +190,7 @@ impl IngressState {
             (Ok(ItemAnswer::Accepted(accepted)), _) => return Ok(acceptance(accepted)),
             (Ok(ItemAnswer::Completed(completion)), _) => completion,
             (Err(ItemError::Refused { refusal, invocation }), Some(handler)) => {
-                completion_of(handler, invocation, Err(refusal), begun)?
+                completion_of(handler, invocation, Err(refusal))?
             }
             (Err(error), _) => return Err(error.into()),
         };
@@ -232,21 +230,14 @@ pub(super) fn permit_listed<'a>(
     Ok(handler)
 }
 
-/// Converts the end of a call that began at `begun`, and records its latency.
+/// Converts the end of a call.
 pub(super) fn completion_of(
     handler: &PublicHandler,
     invocation: InvocationId,
     result: Result<Completion, Refusal>,
-    begun: Instant,
 ) -> Result<Completion, IngressError> {
     match result {
-        Ok(completion) => {
-            // An answer from a stored result is not another execution.
-            if let Some(recent) = handler.recent.as_ref().filter(|_| completion.expires_at.is_none()) {
-                recent.answered(begun.elapsed());
-            }
-            Ok(completion)
-        }
+        Ok(completion) => Ok(completion),
         // Report a repeated run as the invocation's own failure, because clients retry errors of the ingress.
         Err(Refusal::Invalid(failure)) if handler.run && failure.code == ALREADY_INVOKED => {
             Ok(Completion { invocation, outcome: Outcome::failure(failure), expires_at: None })

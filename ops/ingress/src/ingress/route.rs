@@ -2,17 +2,19 @@
 
 use std::sync::Arc;
 
+use abide_engine::activity::RejectedStatus;
 use abide_engine::health::Phase;
 use abide_engine::metrics::HandlerMetrics;
 use abide_model::batch::LEADS_HEADER;
 use http::request::Parts;
-use http::{HeaderName, HeaderValue, Method, header};
+use http::{HeaderName, HeaderValue, Method, StatusCode, header};
 
 use super::access::IngressCaller;
 use super::answer::{self, BufferedResponse};
 use super::body::{RequestBody, UnreadBody};
 use super::directory::HandlerDirectory;
 use super::error::IngressError;
+use super::invoke::find_handler;
 use super::path::{self, IngressRoute, PathError};
 use super::trace::RequestSpan;
 use super::{IngressState, query_token, request};
@@ -37,6 +39,32 @@ impl RoutedRequest<'_> {
 pub(super) struct Observation<'a> {
     pub(super) metrics: &'a HandlerMetrics,
     pub(super) span: RequestSpan,
+}
+
+impl<'a> Observation<'a> {
+    /// Counts a rejection for the target of its path, even if the request failed before that was looked up.
+    pub(super) fn reject(
+        &mut self,
+        directory: &'a HandlerDirectory,
+        head: &Parts,
+        status: StatusCode,
+        error: &IngressError,
+    ) {
+        if RejectedStatus::of(status.as_u16()).is_none() {
+            return;
+        }
+        if std::ptr::eq(self.metrics, &raw const directory.unknown) {
+            self.metrics = match path::parse(head.uri.path(), |service| directory.kind(service)) {
+                Ok(IngressRoute::Invoke(mut path)) => {
+                    directory.use_stored_names(&mut path.service, Some(&mut path.handler));
+                    find_handler(directory, &path).map_or(&directory.unknown, |handler| &handler.metrics)
+                }
+                Ok(route) => route_metrics(&route, directory),
+                Err(_) => &directory.unknown,
+            };
+        }
+        self.metrics.refused(status.as_u16(), || error.to_string());
+    }
 }
 
 impl IngressState {

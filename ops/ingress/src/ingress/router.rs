@@ -8,6 +8,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Instant;
 
+use abide_engine::activity::Activity;
 use abide_engine::metrics::HandlerMetrics;
 use abide_engine::shutdown::Stop;
 use abide_model::protocol::caller;
@@ -81,13 +82,13 @@ pub(super) struct ProgramRouter {
 }
 
 impl ProgramRouter {
-    pub(super) fn new(router: Router) -> Self {
+    pub(super) fn new(router: Router, activity: &Activity) -> Self {
         let without_fallback = router.clone().fallback(|| std::future::ready(Extension(Unmatched)));
         Self {
             // `with_state` turns the handlers into services once, instead of for each request.
             with_fallback: router.with_state(()),
             without_fallback: without_fallback.with_state(()),
-            metrics: HandlerMetrics::new(PLATFORM, "router"),
+            metrics: HandlerMetrics::with_rejections(PLATFORM, "router", activity),
         }
     }
 
@@ -116,6 +117,7 @@ impl ProgramRouter {
                     state.rejections.count(rejection);
                 }
                 let mut answer = answer::error(&error);
+                self.metrics.refused(answer.status().as_u16(), || error.to_string());
                 answer::restrict_use(&mut answer, false);
                 if head.method == Method::HEAD {
                     answer::strip_body(&mut answer);

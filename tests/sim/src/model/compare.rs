@@ -105,11 +105,20 @@ fn invocations(view: &dyn RawView, part: &PartitionModel) -> Check {
     let rows = all::<Invocations>(view)?;
     let ids: Vec<_> = rows.iter().map(|(id, _)| *id).collect();
     same(Invariant::I1NoLostWork, part, "invocations", &ids, &part.invocations.keys().copied().collect())?;
-    for (id, row) in rows {
+    for (id, mut row) in rows {
         let Some(inv) = part.invocations.get(&id) else { continue };
         // The model does not track these fields.
-        let InvocationRow { modified_at, input_checksum, signal_life, .. } = row;
-        let expected = InvocationRow { modified_at, input_checksum, signal_life, ..expected(part, id, inv) };
+        row.handled_len = 0;
+        row.permits.iter_mut().for_each(|claim| claim.since = 0);
+        let InvocationRow { modified_at, input_checksum, signal_life, skipped_attempts, idle_from, .. } = row;
+        let expected = InvocationRow {
+            modified_at,
+            input_checksum,
+            signal_life,
+            skipped_attempts,
+            idle_from,
+            ..expected(part, id, inv)
+        };
         check(row == expected, Invariant::I4EffectOnce, || {
             format!("p{}: {id} is {row:?}, expected {expected:?}", part.number)
         })?;
@@ -197,10 +206,13 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         moves_collections: inv.has_written_entries,
         is_timer: false,
         is_withdrawable: false,
+        skipped_attempts: 0,
+        idle_from: 0,
         awaits_code: inv.awaits_code,
         owner: None,
         standby: inv.standby.clone(),
         signal_life: 0,
+        handled_len: 0,
         input_checksum: 0,
     }
 }
@@ -212,6 +224,8 @@ fn completions(view: &dyn RawView, part: &PartitionModel) -> Check {
     for (id, row) in &mut found {
         // It decides only about a warning.
         row.input_checksum = 0;
+        // Only operators read it.
+        row.last_failure = None;
         // `journals` compares the entries, because the model lacks their times.
         if !std::mem::take(&mut row.packed_journal).is_empty() {
             packed.push(*id);
@@ -257,6 +271,7 @@ fn completion(kept: &ResultModel) -> CompletionRow {
         was_obstructed: kept.was_obstructed,
         input_checksum: 0,
         packed_journal: Bytes::new(),
+        last_failure: None,
     }
 }
 
@@ -356,7 +371,12 @@ fn limits(view: &dyn RawView, part: &PartitionModel) -> Check {
 }
 
 fn letters(view: &dyn RawView, part: &PartitionModel) -> Check {
-    same(Invariant::I19Letters, part, "letters", &all::<Letters>(view)?, &pairs(&part.letters))?;
+    let mut found = all::<Letters>(view)?;
+    for (_, letter) in &mut found {
+        // Only operators read it.
+        letter.last_failure = None;
+    }
+    same(Invariant::I19Letters, part, "letters", &found, &pairs(&part.letters))?;
     let expected = part.letter_counts.iter().map(|(service, (next, dropped, oldest))| {
         let count = part.letters.keys().filter(|key| key.0 == *service).count() as u64;
         let kept = part.letters.keys().filter(|key| key.0 == *service && key.1 < *oldest).count() as u64;

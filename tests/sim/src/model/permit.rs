@@ -60,7 +60,7 @@ impl PartitionModel {
             return;
         }
         self.lives += 1;
-        let claim = PermitClaim { request, ticket: self.lives, for_step, granted: false };
+        let claim = PermitClaim { request, ticket: self.lives, for_step, granted: false, since: 0 };
         inv.claims.push(claim.clone());
         self.send_claim(PermitAction::Request, id, claim);
     }

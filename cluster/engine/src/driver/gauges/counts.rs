@@ -1,4 +1,4 @@
-//! Counts invocations by status for the metrics, with a fixed amount of work per refresh.
+//! Counts invocations by status and handler for the metrics, with a fixed amount of work per refresh.
 //!
 //! The table of counts has a row for every key with waiting invocations, so it grows with the data. A refresh reads a
 //! slice of each status, and the next one continues after it.
@@ -6,11 +6,13 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use abide_model::table::{Counts, StatusKind, Table as _};
+use abide_model::table::{Counts, Group, StatusKind, Table as _};
 use abide_model::view::RawView;
 
+use crate::activity::HandlerName;
+
 /// Rows that one refresh reads per status and partition.
-const ROWS_PER_REFRESH_MAX: usize = 256;
+const ROWS_PER_REFRESH_MAX: usize = 1_024;
 
 /// The invocations of one partition that have not ended or have failed.
 #[derive(Default)]
@@ -20,10 +22,10 @@ pub(super) struct InvocationCounts(BTreeMap<StatusKind, CountScan>);
 struct CountScan {
     /// The key at which the scan in progress continues.
     next: Option<Vec<u8>>,
-    /// The sum of the rows before `next`.
-    partial: u64,
-    /// The sum of the last complete scan.
-    total: u64,
+    /// The sums of the rows before `next`.
+    partial: BTreeMap<HandlerName, u64>,
+    /// The sums of the last complete scan.
+    totals: BTreeMap<HandlerName, u64>,
 }
 
 impl InvocationCounts {
@@ -34,7 +36,11 @@ impl InvocationCounts {
             let mut left = ROWS_PER_REFRESH_MAX;
             // A store that fails to read stops the driver at the next command.
             let _ = view.scan_raw(&from, &[Counts::TAG, status as u8 + 1], &mut |key, value| {
-                scan.partial += Counts::decode_value(value).map_or(0, |row| row.count);
+                if let (Ok(Group { service, handler, .. }), Ok(row)) =
+                    (Counts::decode_key(key), Counts::decode_value(value))
+                {
+                    *scan.partial.entry(HandlerName { service, handler }).or_default() += row.count;
+                }
                 left -= 1;
                 if left > 0 {
                     return ControlFlow::Continue(());
@@ -43,20 +49,29 @@ impl InvocationCounts {
                 ControlFlow::Break(())
             });
             if scan.next.is_none() {
-                scan.total = std::mem::take(&mut scan.partial);
+                scan.totals = std::mem::take(&mut scan.partial);
             }
         }
     }
 
-    /// Returns the counts. A growing backlog shows before its scan is complete.
     pub(super) fn totals(&self) -> BTreeMap<StatusKind, u64> {
-        self.0.iter().map(|(status, scan)| (*status, scan.total.max(scan.partial))).collect()
+        self.0.keys().map(|status| (*status, self.by_handler(*status).values().sum())).collect()
+    }
+
+    /// A growing backlog shows before its scan is complete.
+    pub(super) fn by_handler(&self, status: StatusKind) -> BTreeMap<&HandlerName, u64> {
+        let mut counts = BTreeMap::new();
+        for (name, count) in self.0.get(&status).into_iter().flat_map(|scan| scan.totals.iter().chain(&scan.partial)) {
+            let known: &mut u64 = counts.entry(name).or_default();
+            *known = (*known).max(*count);
+        }
+        counts
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use abide_model::table::{CountRow, Group};
+    use abide_model::table::CountRow;
     use abide_model::testing::CountingView;
 
     use super::*;

@@ -1,6 +1,6 @@
-//! Reports invocations that ended with a failure: high failure rates, dead letters and failing schedules.
+//! Reports invocations that ended with a failure: high rates of faults, dead letters and failing schedules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use abide_api::input::quote;
 use abide_api::{ProblemKind, ProblemRow, Severity, Time};
@@ -8,7 +8,7 @@ use abide_inspect::Fault;
 use abide_model::id::{Millis, NodeId};
 
 use super::command;
-use crate::activity::HandlerActivity;
+use crate::activity::{HandlerActivity, UnfinishedReport};
 
 /// A failure rate covers at least this many ms. It extends further back until it covers [`CALLS_MIN`] calls.
 const WINDOW_MS_MIN: u64 = 60_000;
@@ -33,7 +33,7 @@ impl FailureRate {
     fn if_high(report: &HandlerActivity) -> Option<Self> {
         let activity = report.clone().document();
         let mut rate = Self::default();
-        for (slot, (ended, failed)) in (0..).zip(activity.ended.iter().zip(&activity.failed).rev()) {
+        for (slot, (ended, failed)) in (0..).zip(activity.ended.iter().zip(&activity.faults).rev()) {
             let age_ms = slot * activity.slot_ms;
             if age_ms > WINDOW_MS_MIN && rate.ended >= CALLS_MIN {
                 break;
@@ -119,6 +119,22 @@ pub(super) fn letters(mut faults: Vec<Fault>) -> Vec<ProblemRow> {
     services.into_values().collect()
 }
 
+/// Names the handlers in the rows of [`letters`]. The tables count letters only by service.
+pub(super) fn name_handlers(rows: &mut [ProblemRow], reports: &[UnfinishedReport]) {
+    for row in rows {
+        let with_letters =
+            reports.iter().filter(|report| report.letters > 0 && row.service.as_ref() == Some(&report.service));
+        let handlers: BTreeSet<_> = with_letters.map(|report| report.handler.as_str()).collect();
+        let handlers = Vec::from_iter(handlers);
+        if !handlers.is_empty() {
+            row.cause = row.cause.replacen("messages", &format!("messages to {}", handlers.join(", ")), 1);
+        }
+        if let [only] = handlers[..] {
+            row.handler = Some(only.to_owned());
+        }
+    }
+}
+
 pub(super) fn schedules(faults: Vec<Fault>) -> Vec<ProblemRow> {
     let rows = faults.into_iter().map(|Fault { name, count, since, message, .. }| ProblemRow {
         kind: ProblemKind::Schedule,
@@ -133,7 +149,7 @@ pub(super) fn schedules(faults: Vec<Fault>) -> Vec<ProblemRow> {
     rows.collect()
 }
 
-fn shortened(message: &str) -> String {
+pub(super) fn shortened(message: &str) -> String {
     match message.char_indices().nth(MESSAGE_MAX) {
         Some((end, _)) => format!("{}…", &message[..end]),
         None => message.to_owned(),

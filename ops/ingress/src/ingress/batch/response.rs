@@ -44,10 +44,8 @@ impl<'a> BatchResponse<'a> {
             Ok(ItemAnswer::Accepted(accepted)) => {
                 return self.set(position, &handler.metrics, StatusCode::ACCEPTED, accepted_json(accepted).into());
             }
-            Ok(ItemAnswer::Completed(done)) => completion_of(handler, done.invocation, Ok(done), self.begun),
-            Err(ItemError::Refused { refusal, invocation }) => {
-                completion_of(handler, invocation, Err(refusal), self.begun)
-            }
+            Ok(ItemAnswer::Completed(done)) => completion_of(handler, done.invocation, Ok(done)),
+            Err(ItemError::Refused { refusal, invocation }) => completion_of(handler, invocation, Err(refusal)),
             Err(error) => Err(error.into()),
         };
         match completion {
@@ -61,6 +59,7 @@ impl<'a> BatchResponse<'a> {
         if let Some(rejection) = class.rejection {
             self.rejections.count(rejection);
         }
+        metrics.refused(class.status.as_u16(), || error.to_string());
         let json = error_json(&answer::refusal_json(error), error.invocation(), error.retry_after());
         self.set(position, metrics, class.status, json);
     }

@@ -1,0 +1,151 @@
+//! The share of a handler's recent requests that the node itself has rejected. They never become invocations.
+
+use std::sync::{Mutex, OnceLock};
+
+use metrics::{Counter, counter};
+use prost::Message;
+
+use super::slots::FINE_MS;
+use super::{FAILURE_BYTES_MAX, HandlerName, UNKNOWN, lock};
+use crate::clock;
+
+/// The open slot, and the full minute before it.
+const SLOTS: usize = 7;
+
+/// A rejection that a correct request can meet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RejectedStatus {
+    Unauthenticated,
+    Throttled,
+    Unavailable,
+}
+
+impl RejectedStatus {
+    pub(crate) const ALL: [Self; 3] = [Self::Unauthenticated, Self::Throttled, Self::Unavailable];
+
+    #[must_use]
+    pub fn of(status: u16) -> Option<Self> {
+        Self::ALL.into_iter().find(|it| it.code() == status)
+    }
+
+    pub(crate) fn code(self) -> u16 {
+        match self {
+            Self::Unauthenticated => 401,
+            Self::Throttled => 429,
+            Self::Unavailable => 503,
+        }
+    }
+
+    fn counter(self, service: &str, handler: &str) -> Counter {
+        counter!("abide_handler_rejected_requests_total",
+            "service" => service.to_owned(), "handler" => handler.to_owned(), "status" => self.code().to_string())
+    }
+}
+
+/// Exports the metric of rejections before the first one.
+pub(super) fn register_metric() {
+    RejectedStatus::Unavailable.counter(UNKNOWN, UNKNOWN).increment(0);
+}
+
+/// The last minute of one handler's requests, as sent between nodes.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct RequestReport {
+    #[prost(string, tag = "1")]
+    pub(crate) service: String,
+    #[prost(string, tag = "2")]
+    pub(crate) handler: String,
+    #[prost(uint64, tag = "3")]
+    pub(crate) answered: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) rejections: Vec<RejectionReport>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct RejectionReport {
+    #[prost(uint32, tag = "1")]
+    pub(crate) status: u32,
+    #[prost(uint64, tag = "2")]
+    pub(crate) count: u64,
+    /// The start of a recent rejection's message. It is empty after an erasure.
+    #[prost(string, tag = "3")]
+    pub(crate) reason: String,
+}
+
+pub(crate) struct RecentRequests {
+    name: HandlerName,
+    window: Mutex<RequestWindow>,
+    /// In the order of [`RejectedStatus::ALL`], as are the other arrays.
+    counters: [OnceLock<Counter>; RejectedStatus::ALL.len()],
+}
+
+#[derive(Default)]
+struct RequestWindow {
+    slots: [RequestSlot; SLOTS],
+    reasons: [String; RejectedStatus::ALL.len()],
+}
+
+#[derive(Clone, Copy, Default)]
+struct RequestSlot {
+    number: u64,
+    answered: u64,
+    rejected: [u64; RejectedStatus::ALL.len()],
+}
+
+impl RequestWindow {
+    fn open_slot(&mut self) -> &mut RequestSlot {
+        let number = clock::steady().0 / FINE_MS;
+        let slot = &mut self.slots[usize::try_from(number % SLOTS as u64).unwrap_or_default()];
+        if slot.number != number {
+            *slot = RequestSlot { number, ..RequestSlot::default() };
+        }
+        slot
+    }
+}
+
+impl RecentRequests {
+    pub(super) fn new(name: HandlerName) -> Self {
+        Self { name, window: Mutex::default(), counters: Default::default() }
+    }
+
+    pub(crate) fn answered(&self) {
+        lock(&self.window).open_slot().answered += 1;
+    }
+
+    /// Calls `reason` once per slot, so that an overloaded node formats few messages.
+    pub(crate) fn rejected(&self, status: RejectedStatus, reason: impl FnOnce() -> String) {
+        let place = status as usize;
+        self.counters[place].get_or_init(|| status.counter(&self.name.service, &self.name.handler)).increment(1);
+
+        let mut window = lock(&self.window);
+        let count = &mut window.open_slot().rejected[place];
+        *count += 1;
+        if *count == 1 {
+            let mut reason = reason();
+            reason.truncate(reason.floor_char_boundary(FAILURE_BYTES_MAX));
+            window.reasons[place] = reason;
+        }
+    }
+
+    pub(super) fn forget_reasons(&self) {
+        lock(&self.window).reasons = Default::default();
+    }
+
+    /// Returns `None` if the last minute had no request.
+    pub(super) fn report(&self) -> Option<RequestReport> {
+        let open = clock::steady().0 / FINE_MS;
+        let window = lock(&self.window);
+        let slots = || window.slots.iter().filter(|slot| slot.number + SLOTS as u64 > open);
+        let answered = slots().map(|slot| slot.answered).sum();
+        let rejections = RejectedStatus::ALL.into_iter().map(|status| RejectionReport {
+            status: status.code().into(),
+            count: slots().map(|slot| slot.rejected[status as usize]).sum(),
+            reason: window.reasons[status as usize].clone(),
+        });
+        (answered > 0).then(|| RequestReport {
+            service: self.name.service.clone(),
+            handler: self.name.handler.clone(),
+            answered,
+            rejections: rejections.filter(|rejection| rejection.count > 0).collect(),
+        })
+    }
+}
