@@ -5,10 +5,15 @@
 //! Each interval is therefore attributed to the event that ended it. Journal entries and failed attempts split the time
 //! from acceptance to completion into intervals. An interval that ends with a call's result counts as time spent on
 //! calls. The parts always add up to the total.
+//!
+//! Most entries end a stretch of the handler's own code, but not all. Native code journals its reads and writes of state
+//! together with the next step's result, and a step may outlast other entries. Time in which a step ran therefore never
+//! counts as own code.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
-use abide_api::{Cause, InvocationDetails, JournalEntry, Next, Spent, SpentOn, Time};
+use abide_api::{Attempt, Cause, InvocationDetails, JournalEntry, Next, Spent, SpentOn, Time};
 
 /// Breaks down the time from an invocation's acceptance to its end, or to `now`. The result is empty if the journal is
 /// gone or does not fit in one page.
@@ -17,7 +22,7 @@ pub fn spent(found: &InvocationDetails, now: Time) -> Vec<Spent> {
     if found.journal.is_empty() || found.journal_next.is_some() {
         return Vec::new();
     }
-    let mut parts = Parts { at: found.created_at.0.0, of: BTreeMap::new(), pause: None };
+    let mut parts = Parts { at: found.created_at.0.0, of: BTreeMap::new(), pause: None, steps: steps(&found.journal) };
     if let Some(started) = found.started_at {
         parts.until(started.0.0, SpentOn::Start);
     }
@@ -26,7 +31,9 @@ pub fn spent(found: &InvocationDetails, now: Time) -> Vec<Spent> {
         while let Some(failed) = failures.next_if(|failed| failed.failed_at < entry.appended_at) {
             parts.failed(failed.failed_at.0.0, failed.next);
         }
-        parts.entry(entry, &found.journal);
+        if !failures.peek().is_some_and(|failed| is_flushed_by(failed, entry, &found.journal)) {
+            parts.entry(entry, &found.journal);
+        }
     }
     for failed in failures {
         parts.failed(failed.failed_at.0.0, failed.next);
@@ -44,6 +51,8 @@ struct Parts {
     of: BTreeMap<SpentOn, u64>,
     /// The end time and category of the wait after a failed attempt.
     pause: Option<(u64, SpentOn)>,
+    /// The times in which steps ran, ordered by their start. Those that have passed are dropped.
+    steps: VecDeque<Range<u64>>,
 }
 
 impl Parts {
@@ -52,7 +61,22 @@ impl Parts {
         if let Some((pause, why)) = self.pause.take() {
             self.add(pause.min(end), why);
         }
+        if on == SpentOn::Code {
+            self.add_steps(end);
+        }
         self.add(end, on);
+    }
+
+    /// Attributes the time of the steps that began before `end`. The gaps before them are own code.
+    fn add_steps(&mut self, end: u64) {
+        while let Some(step) = self.steps.front().filter(|step| step.start < end).cloned() {
+            self.add(step.start, SpentOn::Code);
+            self.add(step.end.min(end), SpentOn::Steps);
+            if step.end > end {
+                break;
+            }
+            self.steps.pop_front();
+        }
     }
 
     fn add(&mut self, end: u64, on: SpentOn) {
@@ -92,6 +116,28 @@ impl Parts {
     }
 }
 
+/// Returns the times in which the finished steps ran, ordered by their start.
+fn steps(journal: &[JournalEntry]) -> VecDeque<Range<u64>> {
+    let mut steps = Vec::new();
+    for run in journal.iter().filter(|entry| entry.kind == "Run") {
+        let Some(done) = result(run, journal) else { continue };
+        let end = done.appended_at.0.0;
+        // Other SDKs report no duration, but journal a step when it begins.
+        let start = done.took_ms.map_or(run.appended_at.0.0, |took| end.saturating_sub(took.into()));
+        steps.push(start..end);
+    }
+    steps.sort_unstable_by_key(|step| step.start);
+    steps.into()
+}
+
+/// Returns whether `entry` is a command of the last append before a failure. An attempt journals its pending commands
+/// when it fails, so the time before them belongs to the failure.
+fn is_flushed_by(failed: &Attempt, entry: &JournalEntry, journal: &[JournalEntry]) -> bool {
+    let last = (failed.journal_size as usize).checked_sub(1).and_then(|index| journal.get(index));
+    !entry.is_notification()
+        && last.is_some_and(|last| last.index >= entry.index && last.appended_at == entry.appended_at)
+}
+
 /// Returns the entry with the result of a command.
 fn result<'a>(command: &JournalEntry, journal: &'a [JournalEntry]) -> Option<&'a JournalEntry> {
     let id = command.completion_id?;
@@ -117,7 +163,7 @@ fn waits_for(found: &InvocationDetails) -> SpentOn {
 
 #[cfg(test)]
 mod tests {
-    use abide_api::{Attempt, Invocation, Millis, Why, WhyLink};
+    use abide_api::{Invocation, Millis, Why, WhyLink};
     use proptest::prelude::*;
 
     use super::*;
@@ -176,6 +222,37 @@ mod tests {
         // Other SDKs journal a step when it begins.
         let remote = flow(&[("Run", 200, None), ("RunCompletion", 900, None)]);
         assert_eq!(parts(&remote, 900), [(SpentOn::Start, 50), (SpentOn::Code, 50), (SpentOn::Steps, 700)]);
+    }
+
+    #[test]
+    fn step_that_is_journaled_after_other_entries_is_no_own_code() {
+        for first in ["GetEagerState", "SetState", "ReadEntries", "OneWayCall"] {
+            let found = flow(&[(first, 2_160, None), ("Run", 2_160, None), ("RunCompletion", 2_160, Some(2_000))]);
+            assert_eq!(parts(&found, 2_160), [(SpentOn::Start, 50), (SpentOn::Code, 10), (SpentOn::Steps, 2_000)]);
+        }
+    }
+
+    #[test]
+    fn step_that_outlasts_other_entries_is_no_own_code() {
+        let expected = [(SpentOn::Start, 50), (SpentOn::Code, 50), (SpentOn::Steps, 700)];
+        let native = flow(&[
+            ("Run", 500, None),
+            ("RunCompletion", 500, Some(100)),
+            ("SetState", 600, None),
+            ("Run", 900, None),
+            ("RunCompletion", 900, Some(700)),
+        ]);
+        assert_eq!(parts(&native, 900), expected);
+        let remote = flow(&[("Run", 200, None), ("SetState", 600, None), ("RunCompletion", 900, None)]);
+        assert_eq!(parts(&remote, 900), expected);
+    }
+
+    #[test]
+    fn failed_step_after_a_read_of_state_is_no_own_code() {
+        let mut found = flow(&[("GetEagerState", 2_150, None)]);
+        let next = Some(Next::Fail);
+        found.attempts = vec![Attempt { attempt: 1, failed_at: time(2_151), failure: None, journal_size: 2, next }];
+        assert_eq!(parts(&found, 2_151), [(SpentOn::Start, 50), (SpentOn::Retries, 2_001)]);
     }
 
     #[test]
