@@ -18,7 +18,7 @@ const STATE_BYTES_MAX: usize = 1 << 10;
 /// The trace of a calling invocation.
 pub(crate) struct Propagation {
     caller: InvocationId,
-    /// `None` if the trace is not sampled.
+    /// `None` if no node has sampled the trace. Callees then receive `traceparent` unchanged.
     context: Option<TraceContext>,
     traceparent: TraceParent,
     state: String,
@@ -26,14 +26,10 @@ pub(crate) struct Propagation {
 }
 
 impl Propagation {
-    /// Returns `None` if callees inherit nothing. A node without a tracer passes on only traces that another node
-    /// sampled.
+    /// Returns `None` if the caller has no valid `traceparent`, so that its callees inherit nothing.
     pub(crate) fn new(tracer: Option<&Tracer>, caller: InvocationId, headers: &[Header]) -> Option<Box<Self>> {
-        let context = TraceContext::of(headers);
-        if context.is_none() && tracer.is_none() {
-            return None;
-        }
         let traceparent = TraceParent::of(headers)?;
+        let context = TraceContext::of(headers);
         let states = headers.iter().filter(|header| header.key.eq_ignore_ascii_case(TRACESTATE));
         let state = states.map(|header| header.value.trim()).collect::<Vec<_>>().join(",");
         Some(Box::new(Self { caller, context, traceparent, state, tracer: tracer.cloned() }))
@@ -41,7 +37,9 @@ impl Propagation {
 
     /// Passes the trace on if `message` is a call or a send.
     pub(crate) fn apply_to_message(&self, message: &mut FlowMessage, random: impl FnOnce() -> u128) {
-        let call = Some(message.raw()).filter(|raw| raw.code == Code::CALL).and_then(|raw| raw.decode::<Call>().ok());
+        // Only a sampled call has a span of its own, which its completion id names.
+        let has_span = self.context.is_some() && message.code() == Code::CALL;
+        let call = if has_span { message.raw().decode::<Call>().ok() } else { None };
         if let Some(callee) = &mut message.callee {
             self.apply(callee, call.map(|call| call.result_completion_id), random);
         }
@@ -51,6 +49,10 @@ impl Propagation {
     pub(crate) fn apply(&self, callee: &mut Invoke, completion: Option<u32>, random: impl FnOnce() -> u128) {
         let Some(id) = callee.id() else { return };
         let headers = &mut callee.headers;
+        // A node that records no spans has no better parent than the one that the handler has chosen.
+        if self.context.is_none() && self.tracer.is_none() && TraceParent::of(headers).is_some() {
+            return;
+        }
         // Handlers may forward all headers that they received.
         remove_header(headers, HEADER);
         let is_foreign = TraceParent::of(headers).is_some_and(|own| own.trace != self.traceparent.trace);

@@ -68,13 +68,23 @@ fn tracer_before_level_11_samples_nothing() {
 }
 
 #[test]
-fn unsampled_context_is_inherited_only_with_a_tracer() {
+fn unsampled_context_is_inherited_with_and_without_a_tracer() {
     let tracer = tracer(1.0, true);
     let mut headers = parent(5, false);
     set_header(&mut headers, TRACESTATE, "a=1".into());
     let caller = request(&tracer, headers.clone());
     assert_eq!(send(Some(&tracer), &caller, Vec::new()).headers, headers);
-    assert!(send(None, &caller, Vec::new()).headers.is_empty());
+    assert_eq!(send(None, &caller, Vec::new()).headers, headers);
+}
+
+#[test]
+fn traceparent_without_a_tracer_is_inherited_unless_the_handler_sets_one() {
+    let caller = invoke(1, parent(5, true));
+    assert_eq!(send(None, &caller, Vec::new()).headers, parent(5, true));
+    for own in [parent(5, false), parent(6, true)] {
+        assert_eq!(send(None, &caller, own.clone()).headers, own);
+    }
+    assert!(Propagation::new(None, caller.id().unwrap(), &[]).is_none());
 }
 
 #[test]
