@@ -39,6 +39,9 @@ pub struct Letter {
     /// How it failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
+    /// The last failure of a step or an attempt, if a timeout or another error ended its retries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_failure: Option<Failure>,
     /// When it was accepted.
     pub created_at: Time,
     /// When it ended.
@@ -60,6 +63,9 @@ pub struct Letter {
 pub struct Letters {
     /// The dead letters.
     pub deadletters: Vec<Letter>,
+    /// The stored name of the handler that the request selected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub handler: Option<String>,
     /// The cursor of the next page, if there may be one. Pass it as `after`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
@@ -93,20 +99,23 @@ pub struct Header {
     pub value: String,
 }
 
-/// The result of redriving a service's dead letters.
+/// The result of redriving or dropping a page of dead letters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Redriven {
     /// The number of dead letters tried.
     pub matched: usize,
-    /// The dead letters that were invoked again.
+    /// The dead letters that were invoked again, or dropped.
     pub succeeded: Vec<RedrivenLetter>,
-    /// The dead letters that could not be invoked again.
+    /// The dead letters that could not be invoked again, or dropped.
     pub failed: Vec<RefusedLetter>,
     /// Whether more dead letters remain.
     pub more: bool,
+    /// The cursor of the next page. Pass it as `after`. It excludes the letters that arrived after the first request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
 }
 
-/// A dead letter that was invoked again.
+/// A dead letter that was invoked again, or dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RedrivenLetter {
     /// The address of the dead letter.
@@ -116,7 +125,7 @@ pub struct RedrivenLetter {
     pub new_invocation_id: Option<String>,
 }
 
-/// A dead letter that was not invoked again.
+/// A dead letter whose redrive or drop failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RefusedLetter {
     /// The address of the dead letter.

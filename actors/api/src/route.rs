@@ -59,6 +59,8 @@ pub type Document = fn(&mut SchemaGenerator) -> Schema;
 const LIMIT: (&str, &str) = ("limit", "The page size, 1 to 1,000");
 const AFTER: (&str, &str) = ("after", "The `next` cursor of the previous page");
 const TENANT: (&str, &str) = ("tenant", "The tenant; none by default");
+const LETTER_SERVICE: (&str, &str) = ("service", "The service of the dead letters; required");
+const LETTER_HANDLER: (&str, &str) = ("handler", "Select only this handler's dead letters");
 const FILTER: (&str, &str) =
     ("filter", "Conditions that must all match, such as `status=paused service=Account older=1h`");
 const SORT: (&str, &str) = (
@@ -388,9 +390,15 @@ pub const ROUTES: &[Route] = &[
     .query(&[("from", "The cursor of the page, in base64url")]),
     // Dead letters.
     get("/deadletters", View, "List failed one-way invocations")
-        .query(&[("service", "List only this service's dead letters"), LIMIT, AFTER])
+        .query(&[("service", "List only this service's dead letters"), LETTER_HANDLER, LIMIT, AFTER])
         .answers(of::<Letters>),
-    post("/deadletters/{service}/redrive", Operate, "Send a service's dead letters again")
+    post("/deadletters/redrive", Operate, "Send each dead letter of a service again, page by page")
+        .query(&[LETTER_SERVICE, LETTER_HANDLER, LIMIT, AFTER, IDEMPOTENCY_KEY])
+        .answers(of::<Redriven>),
+    post("/deadletters/drop", Operate, "Delete the dead letters of a service, page by page")
+        .query(&[LETTER_SERVICE, LETTER_HANDLER, LIMIT, AFTER])
+        .answers(of::<Redriven>),
+    post("/deadletters/{service}/redrive", Operate, "Send the first page of a service's dead letters again")
         .query(&[LIMIT, IDEMPOTENCY_KEY])
         .answers(of::<Redriven>),
     get("/deadletters/{service}/{partition}/{seq}", Read, "Get a dead letter with its input")

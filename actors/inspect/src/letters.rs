@@ -1,5 +1,7 @@
 //! Lists and reads dead letters.
 
+mod pending;
+
 use std::fmt;
 use std::ops::ControlFlow;
 use std::str::FromStr;
@@ -12,6 +14,7 @@ use abide_model::table::key::KeyWriter;
 use abide_model::table::{LetterRow, Letters, Table};
 use abide_model::view::{RawView, ReadError, View};
 
+pub use self::pending::{LetterRange, PendingLetters};
 use crate::invocation::{name, time};
 use crate::transaction::{add_inputs, transaction_of};
 use crate::value::{content, failure};
@@ -48,6 +51,7 @@ impl Letter {
             target_handler_name: target.map(|target| target.handler.clone()),
             target_service_key: target.and_then(|target| target.key.clone()),
             failure: row.failure.as_ref().map(failure),
+            last_failure: row.last_failure.as_deref().map(failure),
             created_at: time(row.created_at),
             failed_at: time(row.failed_at),
             attempt: row.attempt,
@@ -120,7 +124,7 @@ impl FromStr for LetterCursor {
 /// A page of letters, and the last one's service and number if more may follow.
 pub type LetterPage = (Vec<Letter>, Option<(String, u64)>);
 
-/// Returns up to `limit` letters that follow `after`, oldest first, optionally only for `service`.
+/// Returns up to `limit` letters that follow `after`, oldest first, optionally only for `service` and `handler`.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
@@ -128,6 +132,7 @@ pub fn letters(
     view: &dyn RawView,
     partition: PartitionId,
     service: Option<&str>,
+    handler: Option<&str>,
     after: Option<&(String, u64)>,
     limit: usize,
 ) -> Result<LetterPage, ReadError> {
@@ -142,8 +147,23 @@ pub fn letters(
     if let Some(after) = after {
         from = from.max(key_after(&Letters::encode_key(after)));
     }
+    scan(view, partition, &from, &to, handler, limit)
+}
+
+/// Reads the letters with `from <= key < to`.
+fn scan(
+    view: &dyn RawView,
+    partition: PartitionId,
+    from: &[u8],
+    to: &[u8],
+    handler: Option<&str>,
+    limit: usize,
+) -> Result<LetterPage, ReadError> {
     let mut letters = Vec::new();
-    let last = visit::<Letters>(view, &from, &to, &mut Budget::default(), |(service, seq), mut row| {
+    let last = visit::<Letters>(view, from, to, &mut Budget::default(), |(service, seq), mut row| {
+        if handler.is_some() && handler != row.target.as_ref().map(|target| target.handler.as_str()) {
+            return Ok(ControlFlow::Continue(()));
+        }
         let input_len = std::mem::take(&mut row.input).len();
         row.headers = Vec::new();
         row.parts = Vec::new();

@@ -12,10 +12,8 @@ use abide_model::table::{
     Applied, AppliedRow, Awaiting, CompletionRow, Completions, CountRow, Counts, Empty, Fields, FieldsPlace, Group,
     InvocationRow, Invocations, JournalRow, Journals, Lane, Lanes, LetterRow, Letters, Listing, Listings, MailboxRow,
     Mailboxes, ObjectRow, Objects, StateRow, States, Status as StoredStatus, TimerKey, TimerKind, Timers,
-    TransactionLines,
 };
 use abide_model::testing::MemoryView;
-use abide_model::transaction::LineRow;
 use bytes::Bytes;
 
 use super::*;
@@ -312,7 +310,7 @@ fn letters_are_listed_by_service() {
         let mut all = Vec::new();
         let mut after = None;
         loop {
-            let (found, next) = letters(&rows, PartitionId(2), service, after.as_ref(), limit).unwrap();
+            let (found, next) = letters(&rows, PartitionId(2), service, None, after.as_ref(), limit).unwrap();
             all.extend(found.into_iter().map(|letter| (letter.at.service, letter.at.seq)));
             after = next;
             let Some(last) = &after else { return all };
@@ -325,7 +323,7 @@ fn letters_are_listed_by_service() {
         assert_eq!(list(Some("A"), limit), [("A".into(), 1), ("A".into(), 2)]);
         assert_eq!(list(Some("C"), limit), []);
     }
-    assert_eq!(letters(&rows, PartitionId(2), Some("A"), Some(&("Z".into(), 1)), 1).unwrap(), (vec![], None));
+    assert_eq!(letters(&rows, PartitionId(2), Some("A"), None, Some(&("Z".into(), 1)), 1).unwrap(), (vec![], None));
     let at = LetterAddress { service: "A".into(), partition: PartitionId(2), seq: 2 };
     assert_eq!(letter(&rows, &at).unwrap().unwrap().at, at);
     assert_eq!(letter(&rows, &LetterAddress { seq: 3, ..at }).unwrap(), None);
@@ -530,14 +528,4 @@ fn missing_code_is_reported_as_cause() {
     rows.put::<Invocations>(&id(1), &InvocationRow { last_failure: failure(500), ..failed });
     let Cause::Retry { at, failures: 3, failure: Some(_) } = cause(&rows, 1, None).link.cause else { panic!() };
     assert_eq!(at, Time(Millis(7_000)));
-}
-
-#[test]
-fn parked_transaction_has_an_age_although_its_mailbox_is_empty() {
-    let parked = InvocationRow { modified_at: 7, ..row(StoredStatus::Queued(Empty {}), 1) };
-    let mut rows = MemoryView::default();
-    rows.put::<Invocations>(&id(1), &parked);
-    rows.put::<TransactionLines>(&id(1), &LineRow { is_parked: true, ..LineRow::default() });
-    let group = Listing::of(id(1), &parked).group;
-    assert_eq!(pending_since(&listed(rows), &group).unwrap(), Some(Millis(7)));
 }

@@ -1,10 +1,13 @@
 //! `abide deadletters`: one-way invocations that failed permanently.
 
-use abide_api::{Letter, LetterDetails, LetterPlace, Letters, Redriven};
+mod bulk;
+
+use abide_api::{Letter, LetterDetails, LetterPlace, Letters};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use ureq::http::Method;
 
+use self::bulk::BulkRun;
 use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::CliError;
@@ -20,6 +23,9 @@ pub(crate) enum LettersCommand {
         /// Show only the dead letters of this service.
         #[arg(long)]
         service: Option<String>,
+        /// Show only the dead letters of this handler.
+        #[arg(long, requires = "service")]
+        handler: Option<String>,
         #[command(flatten)]
         page: PageArgs,
     },
@@ -30,19 +36,24 @@ pub(crate) enum LettersCommand {
         letter: Address,
     },
     /// Invoke dead letters again and remove them from the list.
-    Redrive {
-        #[command(flatten)]
-        chosen: LetterArgs,
-        /// Redrive at most this many dead letters of the service.
-        #[arg(long, default_value_t = 1_000, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
-        limit: u32,
-    },
+    Redrive(SelectionArgs),
     /// Delete dead letters.
-    Drop {
-        /// The dead letters, as `list` shows them: SERVICE/PARTITION/NUMBER.
-        #[arg(required = true, value_parser = address)]
-        letters: Vec<Address>,
-    },
+    Drop(SelectionArgs),
+}
+
+#[derive(Args)]
+pub(crate) struct SelectionArgs {
+    #[command(flatten)]
+    chosen: LetterArgs,
+    /// Select only the dead letters of this handler of the service.
+    #[arg(long, conflicts_with = "letters")]
+    handler: Option<String>,
+    /// Stop after this many dead letters of the service.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    limit: Option<u32>,
+    /// Continue the run that stopped with this token.
+    #[arg(long, value_name = "TOKEN", conflicts_with = "letters")]
+    after: Option<String>,
 }
 
 #[derive(Args)]
@@ -51,7 +62,7 @@ pub(crate) struct LetterArgs {
     /// The dead letters, as `list` shows them: SERVICE/PARTITION/NUMBER.
     #[arg(value_parser = address)]
     letters: Vec<Address>,
-    /// Select all dead letters of this service.
+    /// Select all dead letters that this service has now.
     #[arg(long)]
     service: Option<String>,
 }
@@ -77,6 +88,36 @@ impl Address {
     }
 }
 
+impl From<&LetterPlace> for Address {
+    fn from(place: &LetterPlace) -> Self {
+        Self { service: place.service.clone(), partition: place.partition.clone(), number: place.seq.to_string() }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    Redrive,
+    Drop,
+}
+
+impl Operation {
+    /// Returns the invocation that the operation created, if any.
+    fn apply(self, context: &CliContext, letter: &Address) -> Result<Option<String>, CliError> {
+        let response = match self {
+            Self::Redrive => context.admin.send(&Method::POST, &letter.redrive())?,
+            Self::Drop => context.admin.send(&Method::DELETE, &letter.path())?,
+        };
+        Ok(response.success()?.renewed())
+    }
+
+    fn participle(self) -> &'static str {
+        match self {
+            Self::Redrive => "sent again",
+            Self::Drop => "deleted",
+        }
+    }
+}
+
 fn address(text: &str) -> Result<Address, String> {
     let mut parts = text.split('/');
     match (parts.next(), parts.next(), parts.next(), parts.next()) {
@@ -91,58 +132,58 @@ fn address(text: &str) -> Result<Address, String> {
 
 pub(crate) fn run(context: &CliContext, command: LettersCommand) -> Result<(), CliError> {
     match command {
-        LettersCommand::List { service, page } => {
-            let path = page.of(Path::of(["deadletters"]).with("service", service.as_deref()));
-            context.show(&path, page.watch.watch, list)
+        LettersCommand::List { service, handler, page } => {
+            let path = Path::of(["deadletters"]).with("service", service).with("handler", handler.as_deref());
+            let path = page.of(path);
+            if handler.is_none() {
+                return context.show(&path, page.watch.watch, list);
+            }
+            let fetch = || {
+                let mut found = context.admin.get::<Letters>(&path)?.read();
+                // Nodes before 0.1.16 ignore the parameter.
+                if found.handler.is_none() {
+                    found.deadletters.retain(|letter| is_of_handler(letter, handler.as_deref()));
+                }
+                Ok(found)
+            };
+            context.output.watch(page.watch.watch, fetch, list)
         }
         LettersCommand::Describe { letter } => context.show(&letter.path(), None, describe),
-        LettersCommand::Redrive { chosen: LetterArgs { service: Some(service), .. }, limit } => {
-            context.output.confirm(&format!("Send all dead letters of {service} again?"))?;
-            let path = Path::of(["deadletters", &service, "redrive"]).with("limit", Some(limit));
-            let answer = context.admin.request::<Redriven>(&Method::POST, &path)?;
-            let sent = answer.succeeded.len();
-            let failed = answer.failed.len();
-            context.output.result(&answer, |_| format!("{sent} sent again\n"))?;
-            for letter in &answer.failed {
-                context.output.note(&format!("{}: {}", place(&letter.place), clean(&letter.error)));
-            }
-            if answer.more {
-                context.output.note("More dead letters remain; repeat the command to send them.");
-            }
-            if failed > 0 { Err(CliError::Partly { failed, total: failed + sent }) } else { Ok(()) }
-        }
-        LettersCommand::Redrive { chosen: LetterArgs { letters, .. }, .. } => each(context, &letters, |letter| {
-            Ok(context.admin.send(&Method::POST, &letter.redrive())?.success()?.renewed())
-        }),
-        LettersCommand::Drop { letters } => {
-            let question = match letters.as_slice() {
-                [letter] => format!("Delete the dead letter {}?", letter.shown()),
-                letters => format!("Delete {} dead letters?", letters.len()),
-            };
-            context.output.confirm(&question)?;
-            each(context, &letters, |letter| {
-                context.admin.send(&Method::DELETE, &letter.path())?.success()?;
-                Ok(None)
-            })
-        }
+        LettersCommand::Redrive(selection) => change(context, Operation::Redrive, selection),
+        LettersCommand::Drop(selection) => change(context, Operation::Drop, selection),
     }
+}
+
+fn change(context: &CliContext, operation: Operation, selection: SelectionArgs) -> Result<(), CliError> {
+    let SelectionArgs { chosen, handler, limit, after } = selection;
+    if let Some(service) = &chosen.service {
+        let limit = limit.map_or(usize::MAX, |limit| limit as usize);
+        return BulkRun { context, operation, service, handler: handler.as_deref(), limit }.execute(after);
+    }
+    if operation == Operation::Drop {
+        let question = match chosen.letters.as_slice() {
+            [letter] => format!("Delete the dead letter {}?", letter.shown()),
+            letters => format!("Delete {} dead letters?", letters.len()),
+        };
+        context.output.confirm(&question)?;
+    }
+    each(context, operation, &chosen.letters)
+}
+
+fn is_of_handler(letter: &Letter, handler: Option<&str>) -> bool {
+    handler.is_none() || letter.target_handler_name.as_deref() == handler
 }
 
 fn place(place: &LetterPlace) -> String {
     clean(&format!("{}/{}/{}", place.service, place.partition, place.seq))
 }
 
-/// Applies an operation to each dead letter. The operation returns the invocation that it created, if any.
-fn each(
-    context: &CliContext,
-    letters: &[Address],
-    mut act: impl FnMut(&Address) -> Result<Option<String>, CliError>,
-) -> Result<(), CliError> {
+fn each(context: &CliContext, operation: Operation, letters: &[Address]) -> Result<(), CliError> {
     let mut succeeded = Vec::new();
     let mut failed = Vec::new();
     let mut text = String::new();
     for letter in letters {
-        match act(letter) {
+        match operation.apply(context, letter) {
             Ok(new) => {
                 let became = new.as_ref().map_or_else(|| "done".to_owned(), |id| format!("sent again as {id}"));
                 text.push_str(&format!("{} {became}\n", letter.shown()));
@@ -194,6 +235,7 @@ fn describe(details: &LetterDetails, style: &Style) -> String {
     let input = details.input.clone().or_else(|| Some(format!("base64 {}", details.input_base64.as_ref()?)));
     line("target", text(&letter.target));
     line("failure", letter.failure.as_ref().map(|of| style.paint(Tone::Bad, &failure(of))));
+    line("last error", letter.last_failure.as_ref().map(|of| style.paint(Tone::Bad, &failure(of))));
     line("failed", Some(style.time(letter.failed_at)));
     line("created", Some(style.time(letter.created_at)));
     line("attempts", Some(letter.attempt.to_string()));
@@ -235,7 +277,7 @@ mod tests {
     #[test]
     fn list_shows_parseable_addresses() {
         assert_eq!(
-            list(&Letters { deadletters: vec![letter()], next: None }, &style()),
+            list(&Letters { deadletters: vec![letter()], ..Letters::default() }, &style()),
             "DEAD LETTER  TARGET     WHEN    TRIES  FAILURE                INVOCATION\n\
              Mail/p3/12   Mail/send  1h ago     70  [500] no such address  inv_1a\n"
         );

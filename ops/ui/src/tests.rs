@@ -1,5 +1,7 @@
 //! Tests of the UI against a fake API.
 
+mod signals;
+
 use std::sync::{Arc, Mutex};
 
 use abide_api::{Batch, BatchDone, Health, Identity, Invocation, Invocations, Now, Refused, Role, Version, Whoami};
@@ -184,6 +186,31 @@ async fn forms_that_start_invocations_pass_their_key_on() {
         submit(&ui, format!("{form}&id=1&service=S&idempotency_key=k1")).await;
         assert!(requests.lock().unwrap().pop().unwrap().1.contains("idempotency_key=k1"), "{form}");
     }
+}
+
+#[tokio::test]
+async fn send_all_again_with_two_pages_shows_its_progress_and_continues_at_the_cursor() {
+    let redrive = |request: Request| async move {
+        let query = request.uri().query().unwrap();
+        assert!(query.starts_with("service=S&handler=h&"), "{query}");
+        let next = (!query.contains("after=c1")).then(|| "c1".to_owned());
+        let succeeded = vec![abide_api::RedrivenLetter::default(); 2];
+        json(&abide_api::Redriven { succeeded, next, ..abide_api::Redriven::default() })
+    };
+    let api = Router::new().route("/whoami", get(whoami)).route("/deadletters/redrive", axum::routing::post(redrive));
+    let ui = router(api, NoAudit);
+    let send = |fields: &str| {
+        let form = Body::from(format!("of=letter&order=redrive-all&service=S&handler=h{fields}"));
+        let request = Request::post("/ui/do").header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        call(&ui, request.header("x-abide-fragment", "1").body(form).unwrap())
+    };
+
+    let panel = send("").await.2;
+    for part in ["data-continue>Sent 2 letters again", r#"name="after" value="c1""#, r#"name="sent" value="2""#] {
+        assert!(panel.contains(part), "{part}: {panel}");
+    }
+    let end = send("&after=c1&sent=2").await.2;
+    assert!(end.contains(r#""message":"Sent 4 letters again""#), "{end}");
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 
 mod image;
 mod keys;
+mod letters;
 mod obstacles;
 mod prepared;
 mod previews;
@@ -17,8 +18,8 @@ use abide_api::{
     Binary, Cause, Invocation, InvocationDetails, Journal, PermitHolder, RecordedEntry, Recording, Why, WhyLink,
 };
 use abide_inspect::{
-    self as inspect, Cursor, EntryPage, Filter, KeyCursor, Letter, LetterAddress, LetterCursor, ListCursor,
-    ObjectState, Page, ScanPlan, ScanStep, Wait, Walk,
+    self as inspect, Cursor, EntryPage, Filter, KeyCursor, ListCursor, ObjectState, Page, ScanPlan, ScanStep, Wait,
+    Walk,
 };
 use abide_macros::boxed;
 use abide_model::command::Target;
@@ -357,47 +358,6 @@ impl Inspection {
                 return Ok(Page { items, next: Some(at.to_string()) });
             }
         }
-    }
-
-    /// Returns up to `limit` dead letters, oldest first within each partition.
-    #[boxed]
-    pub async fn letters(
-        &self,
-        service: Option<&str>,
-        limit: usize,
-        after: Option<&str>,
-    ) -> Result<Page<Letter, String>, EngineError> {
-        let mut at = parse_cursor(after)?.unwrap_or(LetterCursor { partition: PartitionId(0), last: None });
-        self.reader.check_partition(at.partition)?;
-        let limit = limit.max(1);
-        let mut items: Vec<Letter> = Vec::new();
-        loop {
-            let partition = at.partition;
-            let service = service.map(str::to_owned);
-            let after = at.last.take();
-            let left = limit - items.len();
-            let inspection =
-                move |view: &dyn RawView| inspect::letters(view, partition, service.as_deref(), after.as_ref(), left);
-            let (found, last) = self.reader.inspect(partition, inspection).await?;
-            items.extend(found);
-            match (last, self.reader.next_partition(partition, None)) {
-                (Some(last), _) => at.last = Some(last),
-                (None, Some(partition)) => at = LetterCursor { partition, last: None },
-                (None, None) => return Ok(Page { items, next: None }),
-            }
-            if items.len() >= limit {
-                return Ok(Page { items, next: Some(at.to_string()) });
-            }
-        }
-    }
-
-    #[boxed]
-    pub async fn letter(&self, at: &LetterAddress) -> Result<Option<Letter>, EngineError> {
-        if at.partition.0 >= self.router.partitions() {
-            return Ok(None);
-        }
-        let address = at.clone();
-        self.reader.inspect(at.partition, move |view| inspect::letter(view, &address)).await
     }
 }
 

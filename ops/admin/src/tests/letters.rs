@@ -84,3 +84,95 @@ async fn failed_sends_are_dead_letters_until_redriven() {
     }
     letters(&api, 0).await;
 }
+
+/// Leaves `count` dead letters of `Counter/refuse`, which fail again after each redrive.
+async fn refuse(api: &TestApi, count: usize) {
+    for number in 0..count {
+        api.engine.send(Headless::request(&format!("k{number}"), "refuse", "\"no\"", None)).await.unwrap();
+    }
+}
+
+fn addresses(letters: &[Value]) -> Vec<String> {
+    letters.iter().map(|letter| format!("{}/{}", letter["partition"], letter["seq"])).collect()
+}
+
+#[tokio::test]
+async fn redrive_by_pages_of_letters_that_fail_again_sends_each_once() {
+    let api = TestApi::default();
+    refuse(&api, 20).await;
+    let before = letters(&api, 20).await;
+
+    let mut sent = Vec::new();
+    let mut path = "/deadletters/redrive?service=Counter&limit=3".to_owned();
+    for _ in 0..before.len() {
+        let (status, page) = api.send(Method::POST, &path, "").await;
+        assert_eq!((status, &page["failed"]), (200, &json!([])), "{page}");
+        sent.extend(addresses(page["succeeded"].as_array().unwrap()));
+        // The next page runs after these messages have failed again.
+        letters(&api, 20).await;
+        let Some(next) = page["next"].as_str() else { break };
+        path = format!("/deadletters/redrive?service=Counter&limit=3&after={next}");
+    }
+    assert_eq!(sent, addresses(&before));
+    assert_eq!(api.send(Method::POST, &path, "").await.1["matched"], 0, "a repeated page sends nothing");
+}
+
+#[tokio::test]
+async fn drop_by_pages_keeps_letters_that_arrived_after_its_start() {
+    let api = TestApi::default();
+    refuse(&api, 8).await;
+    let before = addresses(&letters(&api, 8).await);
+    let (_, first) = api.send(Method::POST, "/deadletters/drop?service=Counter&limit=1", "").await;
+    refuse(&api, 20).await;
+    letters(&api, 27).await;
+
+    let path = format!("/deadletters/drop?service=Counter&after={}", first["next"].as_str().unwrap());
+    let (_, rest) = api.send(Method::POST, &path, "").await;
+    assert_eq!(addresses(rest["succeeded"].as_array().unwrap()), before[1..]);
+    letters(&api, 20).await;
+}
+
+#[tokio::test]
+async fn handler_parameter_selects_only_its_letters() {
+    let api = TestApi::default();
+    refuse(&api, 3).await;
+    api.engine.send(Headless::request("k0", "add", "\"no number\"", None)).await.unwrap();
+    letters(&api, 4).await;
+
+    let listed = api.get("/deadletters?service=Counter&handler=add").await;
+    let [letter] = listed["deadletters"].as_array().unwrap().as_slice() else { panic!("{listed}") };
+    assert_eq!(letter["target"], "Counter/k0/add");
+    let page = api.page("deadletters?service=Counter&handler=add").await;
+    assert!(page.contains("1 letter") && page.contains("service=Counter&amp;handler=add\" data-panel"), "{page}");
+
+    let (_, sent) = api.send(Method::POST, "/deadletters/redrive?service=Counter&handler=add", "").await;
+    assert_fields(&sent, &json!({ "matched": 1, "more": false }));
+    letters(&api, 4).await;
+    let (_, dropped) = api.send(Method::POST, "/deadletters/drop?service=Counter&handler=refuse", "").await;
+    assert_eq!(dropped["matched"], 3);
+    assert_eq!(letters(&api, 1).await[0]["target"], "Counter/k0/add");
+}
+
+#[tokio::test]
+async fn bulk_route_without_a_service_or_with_a_bad_cursor_is_refused() {
+    let api = TestApi::default();
+    for query in ["", "handler=add", "service=Counter&after=p0.s", "service=Counter&after=p999.0.1"] {
+        for verb in ["redrive", "drop"] {
+            assert_eq!(api.send(Method::POST, &format!("/deadletters/{verb}?{query}"), "").await.0, 400, "{query}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn redrive_by_pages_with_a_repeated_key_sends_nothing() {
+    let api = TestApi::default();
+    refuse(&api, 2).await;
+    for (query, status) in [("idempotency_key=whole", 200), ("idempotency_key=part&limit=1", 409)] {
+        letters(&api, 2).await;
+        let path = format!("/deadletters/redrive?service=Counter&{query}");
+        assert_eq!(api.send(Method::POST, &path, "").await.0, 200);
+        let before = letters(&api, 2).await;
+        assert_eq!(api.send(Method::POST, &path, "").await.0, status, "{query}");
+        assert_eq!(letters(&api, 2).await, before);
+    }
+}

@@ -182,7 +182,7 @@ fn dead_letters_are_sent_again_or_dropped() {
     assert_eq!(ran.out.lines().nth(1).unwrap(), "Mail/p3/12   Mail/send  2026-05-01T12:00:00.000Z      3  [500] no");
     assert_eq!(fake.run(&["dl", "redrive", "Mail/p3/12"]).out, "Mail/p3/12 sent again as inv_1c\n");
     assert_eq!(fake.run(&["dl", "redrive", "--service", "Mail"]).code, 2);
-    assert_eq!(fake.run(&["dl", "redrive", "--service", "Mail", "-y"]).out, "2 sent again\n");
+    assert_eq!(fake.run(&["dl", "redrive", "--service", "Mail", "-y"]).out, "1 sent again\n");
     assert_eq!(fake.run(&["dl", "drop", "Mail/p3/12"]).code, 2);
     let ran = fake.run(&["dl", "drop", "Mail/p3/12", "Mail/p3/13", "-y"]);
     assert_eq!((ran.code, ran.out.as_str()), (1, "Mail/p3/12 done\n"), "{ran:?}");
@@ -191,11 +191,66 @@ fn dead_letters_are_sent_again_or_dropped() {
         [
             "GET /deadletters?service=Mail&limit=100",
             "POST /deadletters/Mail/p3/12/redrive",
-            "POST /deadletters/Mail/redrive?limit=1000",
+            // This node is older than the route, so the command sends each letter itself.
+            "POST /deadletters/redrive?service=Mail&limit=1000",
+            "GET /deadletters?service=Mail&limit=1000",
+            "POST /deadletters/Mail/p3/12/redrive",
             "DELETE /deadletters/Mail/p3/12",
             "DELETE /deadletters/Mail/p3/13",
         ]
     );
+}
+
+/// Returns the response of a bulk route that has handled one letter.
+fn letter_page(next: Option<&str>) -> String {
+    let succeeded = json!([{"service": "Mail", "partition": "p3", "seq": 12}]);
+    json!({"matched": 1, "succeeded": succeeded, "failed": [], "more": next.is_some(), "next": next}).to_string()
+}
+
+#[test]
+fn bulk_operation_on_letters_follows_the_cursor_with_progress() {
+    for (verb, done) in [("redrive", "sent again"), ("drop", "deleted")] {
+        let fake = FakeServer::scripted(&[("POST", 200, &letter_page(Some("c1"))), ("POST", 200, &letter_page(None))]);
+        let ran = fake.run(&["dl", verb, "--service", "Mail", "--handler", "send", "-y"]);
+        assert_eq!((ran.code, ran.out, ran.err), (0, format!("2 {done}\n"), format!("1 {done} so far\n")));
+        let first = format!("POST /deadletters/{verb}?service=Mail&handler=send&limit=1000");
+        assert_eq!(fake.lines(), [first.clone(), format!("{first}&after=c1")]);
+    }
+}
+
+#[test]
+fn bulk_operation_on_letters_that_stops_early_names_its_cursor() {
+    let fake = FakeServer::scripted(&[("POST", 200, &letter_page(Some("c1"))), ("POST", 503, "")]);
+    let ran = fake.run(&["dl", "redrive", "--service", "Mail", "-y"]);
+    assert!(ran.code == 1 && ran.err.contains("add --after c1"), "{ran:?}");
+
+    let fake = FakeServer::start(&[("POST", 200, &letter_page(Some("c2")))]);
+    let ran = fake.run(&["dl", "redrive", "--service", "Mail", "--after", "c1", "--limit", "1", "-y"]);
+    assert!(ran.code == 0 && ran.err.contains("add --after c2"), "{ran:?}");
+    assert_eq!(fake.lines(), ["POST /deadletters/redrive?service=Mail&limit=1&after=c1"]);
+    assert_eq!(fake.run(&["dl", "drop", "Mail/p3/12", "--handler", "send", "-y"]).code, 2);
+}
+
+#[test]
+fn letters_of_one_handler_on_an_older_node_are_selected_by_the_command() {
+    let page = |seq: u64, handler: &str, next: Option<&str>| {
+        let letter = json!({
+            "service": "Mail", "partition": "p3", "seq": seq, "target_handler_name": handler, "attempt": 1,
+            "input_bytes": 0, "created_at": "2026-05-01T12:00:00Z", "failed_at": "2026-05-01T12:00:00Z",
+        });
+        json!({"deadletters": [letter], "next": next}).to_string()
+    };
+    let fake = FakeServer::start(&[
+        ("POST /deadletters/drop", 403, ""),
+        ("GET /deadletters?service=Mail&limit=1000&after=c1", 200, &page(2, "send", None)),
+        ("GET /deadletters?", 200, &page(1, "bounce", Some("c1"))),
+        ("DELETE /deadletters/Mail/p3/2", 200, ""),
+    ]);
+    let ran = fake.run(&["dl", "drop", "--service", "Mail", "--handler", "send", "-y"]);
+    assert_eq!((ran.code, ran.out.as_str()), (0, "1 deleted\n"), "{ran:?}");
+    assert_eq!(fake.lines()[3..], ["DELETE /deadletters/Mail/p3/2"]);
+    let listed = fake.run(&["dl", "list", "--service", "Mail", "--handler", "send", "--json"]);
+    assert_eq!(listed.json()["deadletters"], json!([]));
 }
 
 #[test]

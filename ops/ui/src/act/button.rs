@@ -33,7 +33,7 @@ const SUBJECTS: [(Subject, &str, (&str, &str)); 13] = [
     (Subject::Handler, "handler", ("post", "/services/{name}/handlers/{handler}/invoke")),
     (Subject::Field, "field", ("patch", "/services/{name}/state/{key}")),
     (Subject::Schedule, "schedule", ("patch", "/schedules/{name}")),
-    (Subject::Letter, "letter", ("post", "/deadletters/{service}/redrive")),
+    (Subject::Letter, "letter", ("post", "/deadletters/redrive")),
     (Subject::Node, "node", ("post", "/cluster/nodes/{id}/drain")),
     (Subject::Leaders, "leaders", ("post", "/cluster/leaders/balance")),
     (Subject::Snapshot, "snapshot", ("post", "/cluster/snapshots")),

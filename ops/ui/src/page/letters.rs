@@ -1,6 +1,7 @@
 //! The pages of dead letters: one-way calls that failed.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use abide_api::{Content, Letter, LetterDetails, Letters, ProblemKind};
 use axum::http::StatusCode;
@@ -18,11 +19,10 @@ const LIST: &str = "/ui/deadletters";
 
 pub(super) async fn list(visit: &Visit) -> Result<PageContent, ApiError> {
     let service = visit.here.get("service");
+    let handler = visit.here.get("handler");
     let after = visit.here.get("after");
-    let mut found: Letters = visit
-        .api
-        .get(Address::new("/deadletters").with("service", service).with("after", after).with("limit", PER_PAGE))
-        .await?;
+    let selected = Address::new("/deadletters").with("service", service).with("handler", handler);
+    let mut found: Letters = visit.api.get(selected.with("after", after).with("limit", PER_PAGE)).await?;
     found.deadletters.sort_by_key(|letter| Reverse(letter.failed_at));
     let now = visit.now().await.ok();
     let problems = now.iter().flat_map(|now| &now.problems).filter(|problem| problem.kind == ProblemKind::DeadLetters);
@@ -33,13 +33,16 @@ pub(super) async fn list(visit: &Visit) -> Result<PageContent, ApiError> {
     let is_whole = after.is_empty() && found.next.is_none();
     let extent = if is_whole {
         text::count(shown, "letter")
-    } else if total >= shown && now.is_some_and(|now| now.problems_omitted == 0) {
+    } else if handler.is_empty() && total >= shown && now.is_some_and(|now| now.problems_omitted == 0) {
         format!("{shown} of {}, newest first within this page", text::number(total))
     } else {
         format!("{shown} on this page")
     };
-    let send_all =
-        Action::new(visit, Subject::Letter, "redrive-all").with("service", service).primary().opens("Send all again");
+    let send_all = Action::new(visit, Subject::Letter, "redrive-all")
+        .with("service", service)
+        .with("handler", handler)
+        .primary()
+        .opens("Send all again");
     let columns = [("Target", "w-target"), ("Error", ""), ("Failed", "w-m"), ("", "w-l")];
     let body = html! {
         (widget::heading("Dead letters", "One-way calls that failed, kept with their input", html! { @if !service.is_empty() && shown > 0 { (send_all) } }))
@@ -52,6 +55,7 @@ pub(super) async fn list(visit: &Visit) -> Result<PageContent, ApiError> {
                     }
                 }
             }
+            @if !service.is_empty() { (handler_tabs(service, handler, &found.deadletters)) }
             @if is_whole && shown == 0 {
                 (widget::empty(icon::LETTER, "No dead letters.", "If a one-way call fails, you can inspect it here and send it again."))
             } @else {
@@ -62,6 +66,23 @@ pub(super) async fn list(visit: &Visit) -> Result<PageContent, ApiError> {
         (widget::command("abide deadletters list"))
     };
     Ok(PageContent::new("Dead letters", body))
+}
+
+/// Offers the handlers of the letters on this page, unless they all have the same one and no handler is selected.
+fn handler_tabs(service: &str, selected: &str, letters: &[Letter]) -> Markup {
+    let handlers: BTreeSet<_> = match selected {
+        "" => letters.iter().filter_map(|letter| letter.target_handler_name.as_deref()).collect(),
+        selected => BTreeSet::from([selected]),
+    };
+    let all = Address::new(LIST).with("service", service);
+    html! {
+        @if handlers.len() > 1 || !selected.is_empty() {
+            nav class="tabs" aria-label="Handler" {
+                (widget::choice(&all, selected.is_empty(), "All handlers"))
+                @for handler in handlers { (widget::choice(&all.clone().with("handler", handler), handler == selected, handler)) }
+            }
+        }
+    }
 }
 
 fn row(visit: &Visit, letter: &Letter) -> Markup {
@@ -116,6 +137,7 @@ pub(super) async fn one(visit: &Visit, service: &str, partition: &str, seq: &str
         div class="columns" {
             section class="card padded" {
                 @if let Some(failure) = &letter.failure { h2 { "Error" } (value::failure(failure)) }
+                @if let Some(last) = &letter.last_failure { h2 { "Last error before the end" } (value::failure(last)) }
                 h2 { "Input" } (value::block_content(&input, "input"))
                 @if !found.headers.is_empty() { h2 { "Headers" } dl { @for header in &found.headers { dt { (header.key) } dd { (header.value) } } } }
             }

@@ -110,6 +110,7 @@
    */
   const submit = async (form, values) => {
     const address = dialog.contains(form) ? opened : "";
+    const wasInDialog = dialog.contains(form);
     const response = await request(`${ROOT}/do`, values);
     if (!response.ok || !response.headers.get("content-type")?.includes("json")) {
       const panel = await panelOf(response);
@@ -119,10 +120,19 @@
         complain(form, error);
         return false;
       }
+      // A long action shows its progress and submits its next part, until the user closes the dialog.
+      const progress = response.ok && panel.querySelector("[data-continue]");
+      if (progress && wasInDialog && !form.matches("dialog[open] form")) {
+        if (address) unsent.set(address, panel);
+        toast(`Stopped. ${progress.textContent}`);
+        document.dispatchEvent(new Event("live:acted"));
+        return false;
+      }
       show(panel);
       if (response.ok) unsent.delete(address);
       else if (address) unsent.set(address, panel);
       opened = address;
+      if (progress) /** @type {HTMLFormElement} */ (panel).requestSubmit();
       return false;
     }
     const { message, next } = /** @type {{message: string, next: string | null}} */ (await response.json());
