@@ -171,7 +171,8 @@ pub struct Invocation {
     /// When it starts, while scheduled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scheduled_start_at: Option<Time>,
-    /// The last failure of an attempt.
+    /// The last failure of an attempt. An ended invocation has it only if a timeout, a cancellation or another cause
+    /// ended its retries.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_failure: Option<Failure>,
     /// How it ended.

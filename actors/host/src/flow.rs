@@ -44,6 +44,8 @@ use crate::event::{AttemptRef, StartAttempt};
 use crate::fault::AttemptFault;
 use crate::guard::{Guarded, catch};
 use crate::port::{HostRequest, Port, Refusal};
+use crate::replayed_metrics::without_replays;
+use crate::request_log::RequestStage;
 use crate::trace::LogScope;
 use drive::AttemptTask;
 use lease::LeaseGuard;
@@ -108,6 +110,12 @@ impl AttemptSlot {
         own.unwrap_or_else(|| self.seen.get())
     }
 
+    /// Returns whether the code runs no step until a notification follows those that it has [`seen`](Self::seen).
+    fn is_idle(&self) -> bool {
+        let has_undelivered = self.events.borrow().iter().any(|event| matches!(event, JournalEvent::Notified { .. }));
+        !has_undelivered && self.attempt.borrow().as_ref().is_some_and(|attempt| attempt.is_idle())
+    }
+
     fn is_alive(&self) -> bool {
         self.attempt.borrow().is_some()
     }
@@ -141,7 +149,7 @@ impl AttemptSlot {
         let attempt = self.attempt.borrow_mut().take();
         if attempt.is_some() {
             let _entered = marker::enter(self.site(), CodePhase::Flow);
-            drop(attempt);
+            without_replays(|| drop(attempt));
         }
         self.wake();
     }
@@ -167,6 +175,7 @@ impl<P: Port> Flows<P> {
         }
         let _entered = marker::enter(start.site(), CodePhase::Flow);
         self.env.metrics.flow_attempts.increment(1);
+        RequestStage::AttemptStarted { attempt: Some(start.attempt) }.log(id, Some(&start.work.target));
         let task = AttemptTask::new(Rc::clone(&self.env), &start);
         if task.awaits_life() {
             return task.request_life();
@@ -319,6 +328,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         failures,
         last_failure,
         retries,
+        handled_len,
         journal,
         stored,
         fields,
@@ -348,7 +358,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         Ok(Ok(attempt)) => {
             let attempt = attempt.with_state_rules(env.settings.format.state_rules()).with_latest_state(latest);
             let attempt = attempt.with_queries(Rc::clone(&env.queries)).with_incarnation(work.incarnation);
-            let mut attempt = attempt.retrying(last_failure.as_ref());
+            let mut attempt = attempt.retrying(last_failure.as_ref()).with_handled_len(handled_len);
             // The partition may know the feature level before this node does.
             if retries.is_some() || env.settings.format.level().has(level::STEP_RETRIES) {
                 attempt.schedule_retries(service.options(handler).retry.unwrap_or(env.settings.retry), retries);

@@ -27,7 +27,7 @@ use crate::flow::FlowRoutes;
 use crate::format::LogFormat;
 use crate::layout::ThreadLayout;
 use crate::locality::Locality;
-use crate::metrics::{SpanMetrics, overloaded_mailbox, steps_cut_off};
+use crate::metrics::{SpanMetrics, attempts_lost, overloaded_mailbox, steps_cut_off};
 use crate::port::{DirectCall, Port, Refusal};
 use crate::settings::HostSettings;
 use crate::shard::thread::{ShardSpawner, ShardThread};
@@ -176,6 +176,7 @@ impl HostHandle {
         // Dashboards expect these counters on every node.
         SpanMetrics::new();
         InterruptReason::ALL.into_iter().for_each(|reason| steps_cut_off(reason).increment(0));
+        attempts_lost().increment(0);
         Self(Arc::new(HostChannels {
             shards,
             layout: ThreadLayout::new(partitions, settings.locality.drivers(), settings.threads),

@@ -109,6 +109,7 @@ pub fn completed(id: InvocationId, row: CompletionRow) -> abide_api::Invocation 
         journal_expires_at: moment(row.journal_expires_at),
         completion_result,
         completion_failure,
+        last_failure: row.last_failure.as_deref().map(failure),
         ..common!(id, row)
     }
 }

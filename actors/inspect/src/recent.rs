@@ -75,6 +75,7 @@ impl RecentCall {
             journal_len: origin.input.is_some().into(),
             caller: caller::name(&origin.headers).unwrap_or_default().to_owned(),
             trace: TraceContext::of(&origin.headers).map(TraceRow::boxed),
+            last_failure: origin.last_failure.clone(),
             remembered: true,
             ..CompletionRow::default()
         };

@@ -57,6 +57,10 @@ impl JournalProgress {
         self.open_steps.contains(&completion)
     }
 
+    pub(crate) fn count_open_steps(&self) -> u32 {
+        u32::try_from(self.open_steps.len()).unwrap_or(u32::MAX)
+    }
+
     fn size(&self) -> usize {
         self.done.len() + self.open_steps.len()
     }

@@ -65,6 +65,11 @@ pub(crate) fn failure_beside(input: &[u8], failure: &Failure) -> Failure {
     Failure::new(failure.code, &failure.message[..end])
 }
 
+/// Returns whether a row with `input` and `failure` also has room for `other`.
+pub(crate) fn fits_beside(input: &[u8], failure: &Failure, other: &Failure) -> bool {
+    input.len() + failure.encoded_len() + other.encoded_len() <= TURN_BYTES_MAX
+}
+
 fn too_large(bytes: usize, max: usize) -> Failure {
     let text = format!("{bytes} bytes at once are more than the log takes, {max}; do it in several steps");
     Failure::coded(413, TOO_LARGE, text)

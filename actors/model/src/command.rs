@@ -495,6 +495,15 @@ impl Outcome {
         matches!(self.kind, Some(OutcomeKind::Failure(_)))
     }
 
+    /// Returns whether this failure is a fault of the program or of its dependencies. A handler's own 4xx only refuses
+    /// its caller, but 408 stands for a timeout.
+    #[inline]
+    #[must_use]
+    pub fn is_fault(&self) -> bool {
+        let Some(OutcomeKind::Failure(failure)) = &self.kind else { return false };
+        !matches!(failure.code, 400..=407 | 409..=499)
+    }
+
     /// Returns whether this is the failure of a cancellation. The machine and the SDKs spell its message differently.
     #[inline]
     #[must_use]
@@ -544,6 +553,14 @@ pub struct Append {
     /// Whether the leader only clears [`crate::table::InvocationRow::is_withdrawable`], before it runs the attempt.
     #[prost(bool, tag = "9")]
     pub confirms_start: bool,
+    /// Whether the leader ends the flow as cancelled, because it has not begun this attempt and never will. Since
+    /// [`crate::level::UNSTARTED_CANCELS`].
+    #[prost(bool, tag = "10")]
+    pub ends_unstarted: bool,
+    /// Whether the flow runs no step after these messages, until it receives a notification that it has not `seen`.
+    /// Ignored before [`crate::level::IDLE_MARKS`].
+    #[prost(bool, tag = "11")]
+    pub is_idle: bool,
     /// The [`Outcome::owner`], as far as the attempt knows it. Ignored before [`crate::level::AUTHORIZATION`].
     #[prost(message, optional, boxed, tag = "70")]
     pub owner: Option<Box<ResultOwner>>,

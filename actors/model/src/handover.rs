@@ -168,6 +168,6 @@ pub struct InterruptedSteps {
     pub service: String,
     pub handler: String,
     pub reason: InterruptReason,
-    /// See [`InterruptReason::sentence`].
+    /// See [`InterruptReason::sentence`]. The steps of a lost leader have no names.
     pub steps: Option<OpenSteps>,
 }

@@ -247,3 +247,15 @@ pub const CODE_WAKES: u8 = LEVEL_15;
 pub const BRIEF_OBSTACLES: u8 = LEVEL_16;
 /// A success also removes the credentials among the headers of a Kafka record.
 pub const RECORD_CREDENTIAL_REMOVAL: u8 = LEVEL_16;
+/// A flow that stops to wait records which results its code has handled.
+pub const HANDLED_ENTRIES: u8 = LEVEL_16;
+/// A claim of a permit records the time of its request.
+pub const PERMIT_WAIT_TIMES: u8 = LEVEL_16;
+/// The end of a delay counts as a change of its invocation, so a wait for the key begins then.
+pub const DELAY_END_TIMES: u8 = LEVEL_16;
+/// A result and a dead letter keep the failure that their outcome would hide.
+pub const LAST_FAILURES: u8 = LEVEL_16;
+/// A leader ends a cancelled flow that has never had a slot. Leaders check this level before they create such a command.
+pub const UNSTARTED_CANCELS: u8 = LEVEL_16;
+/// A flow's row shows that it only waits, so the loss of its leader reports no step.
+pub const IDLE_MARKS: u8 = LEVEL_16;

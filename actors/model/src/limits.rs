@@ -181,6 +181,9 @@ pub const MANIFEST_BYTES_MAX: usize = 8 << 20;
 pub const ALL_MANIFESTS_BYTES_MAX: usize = 128 << 20;
 /// Maximum bytes of a failure message that are kept.
 pub const FAILURE_MESSAGE_BYTES_MAX: usize = 16 << 10;
+
+/// Bytes to which an ended invocation truncates the message of its last failure.
+pub const LAST_FAILURE_BYTES_MAX: usize = 4 << 10;
 /// Largest value of a step in a Postgres transaction, in bytes. The journal may wrap it, so it is below
 /// [`RESULT_BYTES_MAX`].
 pub const POSTGRES_STEP_BYTES_MAX: usize = 16 << 20;

@@ -394,6 +394,10 @@ impl Execution for RemoteAttempt {
         OpenSteps::of(self.steps.values().map(|step| step.name.as_str()))
     }
 
+    fn is_idle(&self) -> bool {
+        self.gate.is_none() && self.steps.is_empty() && self.open.waiting().is_some()
+    }
+
     /// The end of the request makes the deployment suspend after its running steps. It then receives no results, not even
     /// the timeout of a step. A node that stays therefore waits until a step starts or ends.
     fn wind_down(&mut self, drain_mode: DrainMode) {

@@ -180,6 +180,12 @@ pub trait Execution {
         None
     }
 
+    /// Returns whether the code runs no step until it receives another notification.
+    #[doc(hidden)]
+    fn is_idle(&self) -> bool {
+        false
+    }
+
     /// Like [`Execution::open_steps`], but returns `None` while a timeout of the flow is pending.
     #[doc(hidden)]
     fn steps_without_timeout(&self) -> Option<OpenSteps> {
@@ -312,6 +318,14 @@ impl Attempt {
         self
     }
 
+    /// Sets the length of the journal whose results an earlier attempt has handled. See [`crate::is_replaying`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_handled_len(self, len: u32) -> Self {
+        self.replay.borrow_mut().set_handled_len(len);
+        self
+    }
+
     /// Gives each failed step its own due time. `policy` is the handler's, and `earlier` overrules
     /// [`Attempt::retrying`].
     #[doc(hidden)]
@@ -399,6 +413,15 @@ impl Attempt {
     }
 }
 
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if let Some(future) = self.future.take() {
+            let _replayed = self.replay.borrow_mut().mark_drop();
+            drop(future);
+        }
+    }
+}
+
 /// These methods work without importing [`Execution`].
 impl Attempt {
     /// See [`Execution::poll`].
@@ -433,6 +456,7 @@ impl Execution for Attempt {
         self.replay.borrow_mut().polled_by(cx.waker());
         loop {
             let polled = {
+                let _replayed = self.replay.borrow_mut().mark_poll();
                 let _scope = scope::enter(&self.replay);
                 future.as_mut().poll(cx)
             };
@@ -453,6 +477,7 @@ impl Execution for Attempt {
                 if replay.reveal_next() {
                     continue;
                 }
+                replay.catch_up();
                 if let Some(failure) = replay.outdated_awakeable() {
                     drop(replay);
                     drop(future);
@@ -475,6 +500,8 @@ impl Execution for Attempt {
                     let stuck = replay.stuck_in_replay().map(|failure| AttemptFailure { failure, next: None });
                     if let Some(AttemptFailure { failure, next }) = stuck.or_else(|| replay.step_failure()) {
                         let messages = replay.flush();
+                        let continues = matches!(next, Some(Next::RetryAfter(_) | Next::Pause(_)));
+                        let _replayed = if continues { replay.mark_drop() } else { None };
                         drop(replay);
                         drop(future);
                         return Progress::Failed { messages, failure, next };
@@ -507,6 +534,10 @@ impl Execution for Attempt {
 
     fn open_steps(&self) -> Option<OpenSteps> {
         self.replay.borrow().open_steps()
+    }
+
+    fn is_idle(&self) -> bool {
+        self.replay.borrow().is_idle()
     }
 
     fn steps_without_timeout(&self) -> Option<OpenSteps> {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 
-use crate::metrics::steps_cut_off;
+use crate::metrics::{attempts_lost, steps_cut_off};
 
 /// Time for which a handler stays listed after its latest step was interrupted, in ms.
 const LISTED_MS: u64 = 60 * 60 * 1_000;
@@ -28,7 +28,7 @@ pub struct InterruptionReport {
     /// See [`InterruptReason::word`].
     #[prost(string, tag = "3")]
     pub reason: String,
-    /// An attempt with an unknown number of steps counts as one.
+    /// The steps that are known to have run. 0 if only a lost leader knew whether any did.
     #[prost(uint64, tag = "4")]
     pub steps: u64,
     /// In ms since the Unix epoch, like `last_at`.
@@ -48,7 +48,15 @@ impl InterruptionLog {
     /// Drops the names of the steps, because they may contain data that an erasure must remove.
     pub fn record(&self, interrupted: InterruptedSteps, now: Millis) {
         let InterruptedSteps { invocation, service, handler, reason, steps } = interrupted;
-        let steps = steps.map_or(1, |steps| u64::from(steps.count));
+        let steps = match steps {
+            Some(steps) => u64::from(steps.count),
+            // The attempt may also have waited for a slot or a result.
+            None if reason == InterruptReason::LeaderLost => {
+                attempts_lost().increment(1);
+                0
+            }
+            None => 1,
+        };
         steps_cut_off(reason).increment(steps);
 
         let mut reports = self.0.lock();
@@ -62,7 +70,9 @@ impl InterruptionLog {
         let report = reports.entry(key).or_insert(first);
         report.steps += steps;
         report.last_at = now.0;
-        report.invocation = Bytes::copy_from_slice(&invocation.to_bytes());
+        if steps > 0 || report.steps == 0 {
+            report.invocation = Bytes::copy_from_slice(&invocation.to_bytes());
+        }
     }
 
     #[must_use]

@@ -37,6 +37,8 @@ use crate::fault::AttemptFault;
 use crate::guard::{CaughtPanic, catch};
 use crate::metrics::FailureKind;
 use crate::port::{HostRequest, Job, Port};
+use crate::replayed_metrics::without_replays;
+use crate::request_log::RequestStage;
 use crate::trace::Propagation;
 use crate::{outgoing, throttle};
 
@@ -346,8 +348,10 @@ impl<P: Port> AttemptTask<P> {
             Err(failure) => return Appended::Failed(failure, Some(self.without_retry())),
         };
         slot.uncommitted.borrow_mut().push_back(parts.len());
-        for part in parts {
-            let request = self.host_request(slot, part);
+        let count = parts.len();
+        for (number, part) in (1..).zip(parts) {
+            let is_idle = number == count && unresolved.is_none() && slot.is_idle();
+            let request = self.host_request(slot, part, is_idle);
             if !submit_with_retries(&self.env, request, || slot.is_alive()).await {
                 return Appended::GivenUp;
             }
@@ -376,7 +380,7 @@ impl<P: Port> AttemptTask<P> {
         }
         self.is_pinned = true;
         slot.uncommitted.borrow_mut().push_back(1);
-        submit_with_retries(&self.env, self.host_request(slot, Vec::new()), || slot.is_alive()).await
+        submit_with_retries(&self.env, self.host_request(slot, Vec::new(), false), || slot.is_alive()).await
     }
 
     /// Warns once when the journal grows towards its limit.
@@ -403,16 +407,17 @@ impl<P: Port> AttemptTask<P> {
             waiting_named_signals: awaiting.names,
         };
         let message = FlowMessage::from(RawMessage::new(Code::SUSPENSION, &suspension));
-        let taken = self.env.submit(self.host_request(slot, vec![message])).is_ok();
+        let taken = self.env.submit(self.host_request(slot, vec![message], false)).is_ok();
         if taken {
             self.env.metrics.flow_suspensions.increment(1);
+            self.log(RequestStage::Suspended { attempt: self.attempt });
         }
         taken
     }
 
-    fn host_request(&self, slot: &AttemptSlot, messages: Vec<FlowMessage>) -> HostRequest {
+    fn host_request(&self, slot: &AttemptSlot, messages: Vec<FlowMessage>, is_idle: bool) -> HostRequest {
         let only_waits = self.only_waits(slot, &messages);
-        let mut append = self.append_of(messages, slot.seen());
+        let mut append = Append { is_idle, ..self.append_of(messages, slot.seen()) };
         if only_waits {
             append.version.clear();
         }
@@ -446,6 +451,8 @@ impl<P: Port> AttemptTask<P> {
             incarnation: self.incarnation,
             version: if has_only_failures { String::new() } else { self.version.clone() },
             confirms_start: false,
+            ends_unstarted: false,
+            is_idle: false,
         }
     }
 
@@ -478,7 +485,10 @@ impl<P: Port> AttemptTask<P> {
                 .metadata
                 .retain(|fact| ![PLACE_METADATA, STACK_METADATA, STEP_FAILURES_METADATA].contains(&fact.key.as_str()));
         }
-        if self.registered.is_none() && !is_repeated {
+        if is_repeated {
+            self.log(RequestStage::Suspended { attempt: self.attempt });
+        } else if self.registered.is_none() {
+            self.log(RequestStage::AttemptFailed { attempt: Some(self.attempt), code: failure.code });
             self.log_failure(&failure, next);
         }
         let body = Body::AttemptFailed(AttemptFailed {
@@ -496,7 +506,11 @@ impl<P: Port> AttemptTask<P> {
         submit_with_retries(&self.env, self.propose(body), wanted).await;
     }
 
-    /// Logs a failed attempt. The 1st, 10th, 100th and so on are warnings, within the budget of the handler.
+    fn log(&self, stage: RequestStage) {
+        stage.log_named(self.id, &self.service, &self.handler);
+    }
+
+    /// Warns of the 1st, 10th, 100th and so on failed attempt, within the budget of the handler.
     fn log_failure(&self, failure: &Failure, next: Next) {
         let failures = self.failures + 1;
         let next = match next {
@@ -512,8 +526,6 @@ impl<P: Port> AttemptTask<P> {
         {
             let omitted = (omitted > 0).then_some(omitted);
             tracing::warn!(%target, failures, failure, next, omitted, "an attempt failed; `abide invocations describe {id}` shows more");
-        } else {
-            tracing::debug!(%target, failures, failure, next, invocation = %id, "an attempt failed");
         }
     }
 
@@ -616,7 +628,7 @@ fn poll<P: Port>(
         if is_review_due {
             attempt.review_steps();
         }
-        attempt.poll(cx)
+        without_replays(|| attempt.poll(cx))
     });
     if may_postpone && progress.is_ok() && attempt.has_waiting_steps() {
         review.arm(is_review_due, cx);

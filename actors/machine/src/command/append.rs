@@ -79,6 +79,9 @@ pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> 
         named_timer::confirm_start(txn, id, *row);
         return Ok(());
     }
+    if append.ends_unstarted && txn.has_level(level::UNSTARTED_CANCELS) {
+        return signal::end_unstarted(txn, id, &row);
+    }
     let exclusive = row.target.as_ref().is_some_and(|target| target.writable_object().is_some());
     let object = row.target.as_ref().and_then(Target::object);
     let mut attempt = AppendingAttempt {
@@ -91,6 +94,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> 
         last_step,
         output: None,
     };
+    attempt.row.idle_from = if append.is_idle && txn.has_level(level::IDLE_MARKS) { append.seen } else { 0 };
     let names_code = !append.version.is_empty();
     // The first append pins the version, because the journal now depends on that code.
     if attempt.row.version.is_none() && names_code {
@@ -194,6 +198,7 @@ fn step(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, message: FlowMessage)
         Code::STEP_FAILED if txn.has_level(level::STEP_RETRIES) => {
             let Ok(step) = raw.decode() else { return Ok(Err(Violation::new("a StepFailed does not decode"))) };
             attempt.row.retries.get_or_insert_default().insert(step);
+            start::report_failure(txn, attempt.id, &attempt.row);
             return Ok(Ok(AppendStep::Continue));
         }
         // The attempt can learn of the level before this leader does. No earlier build sends the message.
@@ -271,7 +276,7 @@ fn end(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, removed: Removal) -> R
         None => Outcome::failure(Failure::new(500, "the handler ended without an output")),
     };
     let outcome = quota::with_reason(txn, &attempt.row, outcome);
-    // The history of failures ends with the flow, and the error of a timeout names no cause.
+    // The error of a timeout names no cause, and the flow may leave no record.
     if let Some(step) = attempt.row.retries.as_ref().and_then(|retries| retries.steps.first()) {
         let warning = RuleWarning::AbandonedStep { flow: attempt.id, error: step.message.clone() };
         txn.emit(Effect::Warn(Box::new(warning)));

@@ -5,7 +5,7 @@ use abide_model::effect::{Effect, Origin};
 use abide_model::id::{InvocationId, Millis, ObjectId};
 use abide_model::level;
 use abide_model::protocol::credentials::{self, is_credential, is_secret};
-use abide_model::protocol::{Code, Input, RawMessage, Value};
+use abide_model::protocol::{Code, Failure, Input, RawMessage, Value};
 use abide_model::table::{
     CompletionRow, Completions, Expiry, ExpiryKey, Failures, InvocationRow, Invocations, JournalRow, Journals, Ready,
     Status, TimerKey, Timers,
@@ -88,8 +88,9 @@ pub(crate) fn end(
         collection::remove_unbound(txn, &object)?;
     }
     trace::end(txn, id, row, (&outcome).into());
+    let last_failure = super::last_failure::of(txn, row, &outcome);
     // A dead letter copies the input, so it must precede the removal of the journal.
-    letter::leave(txn, id, row, &outcome, cause)?;
+    letter::leave(txn, id, row, &outcome, last_failure.as_deref(), cause)?;
     part::forget(txn, id, row)?;
     prepared::forget(txn, id, row)?;
     let is_retained = record == Record::Retained && !erasure::results::is_erased(txn, id, row.target.as_ref())?;
@@ -108,12 +109,13 @@ pub(crate) fn end(
     let target = row.target.clone().unwrap_or_default();
     if is_retained {
         let journal = if keeps_journal { packing::pack(txn, id, row)? } else { RetainedJournal::default() };
-        retain(txn, id, &target, row, &outcome, journal);
+        retain(txn, id, &target, row, &outcome, journal, last_failure.as_deref());
     }
     for sink in sinks {
         notify::respond(txn, id, sink, Some(outcome.clone()))?;
     }
-    let origin = Box::new(Origin { withdrawn: record == Record::Withdrawn, ..Origin::of(row, txn.now()) });
+    let withdrawn = record == Record::Withdrawn;
+    let origin = Box::new(Origin { withdrawn, last_failure, ..Origin::of(row, txn.now()) });
     txn.emit(Effect::Completed { invocation: id, target, outcome, expires_at: None, origin });
     if cause != EndCause::Turn {
         txn.emit(Effect::Abort { invocation: id, object: voided(row, cause) });
@@ -192,7 +194,7 @@ pub(crate) fn complete_at_once(
     } else {
         RetainedJournal::default()
     };
-    retain(txn, id, &target, &row, &outcome, journal);
+    retain(txn, id, &target, &row, &outcome, journal, None);
     if let Some(sink) = &invoke.sink {
         notify::respond(txn, id, sink, Some(outcome.clone()))?;
     }
@@ -209,6 +211,7 @@ fn retain(
     row: &InvocationRow,
     outcome: &Outcome,
     journal: RetainedJournal,
+    last_failure: Option<&Failure>,
 ) {
     let mut kept_ms = row.retention_ms.max(row.journal_retention_ms);
     if target.run_object().is_some() {
@@ -226,6 +229,7 @@ fn retain(
         journal_len: journal.len,
         packed_journal: journal.packed,
         journal_expires_at: if journal_goes_first { journal_expires_at.0 } else { 0 },
+        last_failure: last_failure.cloned().map(Box::new),
         ..row.completion(Some(target.clone()), outcome.clone(), txn.now())
     };
     txn.insert::<Completions>(&id, &record);

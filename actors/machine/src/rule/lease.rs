@@ -7,11 +7,12 @@ use abide_model::effect::Effect;
 use abide_model::handover::{InterruptReason, InterruptedSteps, LEASE_MS, LeaseRow, OpenSteps};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
-use abide_model::protocol::Failure;
-use abide_model::table::{InvocationRow, Ready, ReadyRow, TimerKey, TimerKind, Timers};
+use abide_model::protocol::{Code, Failure};
+use abide_model::table::{InvocationRow, Journals, Ready, ReadyRow, TimerKey, TimerKind, Timers};
 use abide_model::view::ReadError;
 
-use super::{permit, start};
+use super::{accept, permit, start};
+use crate::progress::JournalProgress;
 use crate::txn::Txn;
 
 pub(crate) fn expiry(txn: &Txn<'_>) -> Millis {
@@ -71,7 +72,13 @@ pub(crate) fn take_over(
     let Some(mut lease) = ready.lease else {
         // Below this level, even a single node that has finished its steps cannot announce its stop.
         if !is_planned && txn.has_level(level::HANDOVERS) {
-            report(txn, id, row, InterruptReason::LeaderLost, None);
+            let steps = journaled_steps(txn, id, row)?;
+            report(txn, id, row, InterruptReason::LeaderLost, steps)?;
+        }
+        // A planned move gives a lease to every attempt of a flow that has begun.
+        if is_planned && accept::can_listen(row) && row.has_no_earlier_run() && txn.has_level(level::UNSTARTED_CANCELS)
+        {
+            row.skipped_attempts = row.attempt;
         }
         restart(txn, id, row);
         return Ok(());
@@ -95,16 +102,50 @@ pub(crate) fn interrupt(
 ) -> Result<(), ReadError> {
     let failure = Failure::new(503, reason.sentence(steps.as_ref()));
     start::remember_failure(txn, id, row, Some(failure), Some(Next::RetryAfter(0)))?;
-    report(txn, id, row, reason, steps);
+    report(txn, id, row, reason, steps)?;
     restart(txn, id, row);
     Ok(())
 }
 
-fn report(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow, reason: InterruptReason, steps: Option<OpenSteps>) {
-    let Some(target) = row.target.as_ref().filter(|target| target.form() == Form::Flow) else { return };
+fn report(
+    txn: &mut Txn<'_>,
+    id: InvocationId,
+    row: &InvocationRow,
+    reason: InterruptReason,
+    steps: Option<OpenSteps>,
+) -> Result<(), ReadError> {
+    let Some(target) = row.target.as_ref().filter(|target| target.form() == Form::Flow) else { return Ok(()) };
+    if steps.is_none() && is_idle(txn, id, row)? {
+        return Ok(());
+    }
     let service = target.service.clone();
     let handler = target.handler.clone();
     txn.emit(Effect::InterruptedSteps(Box::new(InterruptedSteps { invocation: id, service, handler, reason, steps })));
+    Ok(())
+}
+
+/// Returns the steps that have begun and have no result. Only a deployment journals a step before its end.
+fn journaled_steps(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<Option<OpenSteps>, ReadError> {
+    if !accept::runs_on_deployment(row) {
+        return Ok(None);
+    }
+    let count = txn.progress(id, row, JournalProgress::count_open_steps)?;
+    Ok((count > 0).then(|| OpenSteps { count, names: Vec::new() }))
+}
+
+/// Returns whether the flow only waited after its last append, and nothing has arrived that could end the wait.
+fn is_idle(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
+    if row.idle_from == 0 {
+        return Ok(false);
+    }
+    for index in (row.idle_from..row.journal_len).rev() {
+        let Some(entry) = txn.get::<Journals>(&(id, index))? else { continue };
+        // The attempt knows the results of its own steps.
+        if entry.code().is_notification() && entry.code() != Code::RUN_DONE {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Replaces a running attempt. Its steps keep their places in the queues of limits.

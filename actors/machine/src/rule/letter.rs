@@ -21,7 +21,7 @@
 //! [`LETTER_RETENTION_MS`]. Those of handlers stay, because the sender has committed and no other copy exists.
 
 use abide_model::command::{Access, Form, Invoke, LetterCommand, Outcome, OutcomeKind, Target};
-use abide_model::effect::Answer;
+use abide_model::effect::{Answer, Effect};
 use abide_model::error::CANCELLED;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
@@ -47,6 +47,7 @@ pub(crate) fn leave(
     id: InvocationId,
     row: &InvocationRow,
     outcome: &Outcome,
+    last_failure: Option<&Failure>,
     cause: EndCause,
 ) -> Result<(), ReadError> {
     let Some(OutcomeKind::Failure(failure)) = &outcome.kind else { return Ok(()) };
@@ -64,7 +65,9 @@ pub(crate) fn leave(
     let argument = input.value.map(|value| value.content).unwrap_or_default();
     let target = row.target.clone().unwrap_or_default();
     let parts = part::later(txn, id, row)?;
-    add(txn, LetterRow { parts, ..letter(txn, id, row, target, (argument, input.headers), failure) })
+    let last_failure =
+        last_failure.filter(|last| crate::size::fits_beside(&argument, failure, last)).cloned().map(Box::new);
+    add(txn, LetterRow { parts, last_failure, ..letter(txn, id, row, target, (argument, input.headers), failure) })
 }
 
 /// As [`leave`], for a turn that was accepted and executed by one record.
@@ -144,6 +147,7 @@ fn letter(
         journal_retention_ms: row.journal_retention_ms,
         state_ttl_ms: row.state_ttl_ms,
         parts: Vec::new(),
+        last_failure: None,
     }
 }
 
@@ -169,6 +173,12 @@ fn add(txn: &mut Txn<'_>, letter: LetterRow) -> Result<(), ReadError> {
     bounds.next += 1;
     bounds.count += 1;
     txn.put::<LetterBounds>(&service, &bounds);
+
+    if let Some(invocation) = InvocationId::from_bytes(&letter.invocation) {
+        let target = Box::new(letter.target.unwrap_or_default());
+        let code = letter.failure.map_or(0, |failure| failure.code);
+        txn.emit(Effect::DeadLetter { invocation, target, code });
+    }
     Ok(())
 }
 

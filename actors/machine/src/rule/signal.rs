@@ -3,6 +3,7 @@
 //! | target | a signal | cancel (signal 1) |
 //! |---|---|---|
 //! | running | appended | appended; a turn ends, because it has no journal |
+//! | due, but waits for a slot | appended | as if running; its leader then ends a flow that has run no code ([`end_unstarted`]) |
 //! | backing off | appended; started if it awaits the signal ([`retries`]) | appended, and the next attempt begins; a turn ends |
 //! | suspended | appended; resumed if it awaits the signal | appended; resumed if it awaits the signal |
 //! | paused | likewise, unless an operator has paused it | appended and resumed; a turn ends |
@@ -148,6 +149,16 @@ pub(crate) fn cancellation() -> Notification {
 /// Returns the outcome of an invocation that ends at its cancellation, because it has no code to handle it.
 pub(crate) fn cancelled() -> Outcome {
     Outcome::failure(Failure::new(u32::from(CANCELLED.0), "canceled"))
+}
+
+/// Ends a cancelled flow whose leader has taken its due attempt out of the queue for a slot.
+///
+/// The result stays, as it would if the flow had got its slot just before.
+pub(crate) fn end_unstarted(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
+    if !row.has_no_earlier_run() {
+        return Ok(());
+    }
+    complete::complete(txn, id, row, cancelled(), EndCause::Order, Record::Retained)
 }
 
 /// Returns whether the invocation is a turn that would keep the result of an awakeable until it starts as a flow.

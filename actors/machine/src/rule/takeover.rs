@@ -46,8 +46,11 @@ pub(crate) fn begin(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     if earlier.is_some() {
         txn.delete::<Takeovers>(&());
     }
+    // A leader that leaves during its takeover knows nothing about the remaining attempts of its lost predecessor.
+    let has_lost_attempts = txn.has_level(level::UNSTARTED_CANCELS)
+        && earlier.as_ref().is_some_and(|row| row.ready.is_some() && !row.is_planned);
     let positions = TakeoverRow {
-        is_planned: earlier.is_some_and(|row| row.is_leaving),
+        is_planned: earlier.is_some_and(|row| row.is_leaving) && !has_lost_attempts,
         is_leaving: false,
         mailboxes: position(&Mailboxes::whole().0),
         lanes: position(&Lanes::whole().0),

@@ -146,6 +146,8 @@ fn body() -> impl Strategy<Value = Body> {
                 version,
                 owner: None,
                 confirms_start: false,
+                ends_unstarted: false,
+                is_idle: false,
             })
         },
     );

@@ -36,6 +36,8 @@ fn append(incarnation: u64) -> Body {
         version: String::new(),
         owner: None,
         confirms_start: false,
+        ends_unstarted: false,
+        is_idle: false,
     })
 }
 

@@ -178,6 +178,14 @@ pub struct InvocationRow {
     /// [`crate::level::CODE_WAKES`].
     #[prost(bool, tag = "37")]
     pub awaits_code: bool,
+    /// The number of its first attempts that a planned move of the leader replaced before they began. Since
+    /// [`crate::level::UNSTARTED_CANCELS`].
+    #[prost(uint32, tag = "38")]
+    pub skipped_attempts: u32,
+    /// If not 0, the flow runs no step until its journal has a notification from this index on. Since
+    /// [`crate::level::IDLE_MARKS`].
+    #[prost(uint32, tag = "39")]
+    pub idle_from: u32,
     /// Since [`crate::level::STEP_RETRIES`].
     #[prost(message, optional, boxed, tag = "45")]
     pub retries: Option<Box<crate::retries::StepRetries>>,
@@ -195,6 +203,10 @@ pub struct InvocationRow {
     /// [`crate::level::KEY_LIVES`].
     #[prost(fixed64, tag = "73")]
     pub signal_life: u64,
+    /// The length of the journal whose results the flow's code had handled when it last stopped to wait, or 0. Code
+    /// that a later attempt runs for these results is a replay. Since [`crate::level::HANDLED_ENTRIES`].
+    #[prost(uint32, tag = "46")]
+    pub handled_len: u32,
     /// Since [`crate::level::IMPORTS`].
     #[prost(enumeration = "crate::import::Absence", tag = "80")]
     pub absence: i32,
@@ -273,6 +285,12 @@ impl InvocationRow {
     pub fn may_have_worked(&self) -> bool {
         let is_flow = self.target.as_ref().is_some_and(|target| target.form() == Form::Flow);
         self.journal_len > 1 || self.is_prepared() || (is_flow && self.attempt > 0)
+    }
+
+    /// Returns whether no attempt before the current one has run code. Only its leader knows whether that one has.
+    #[must_use]
+    pub fn has_no_earlier_run(&self) -> bool {
+        self.is_withdrawable || self.attempt == self.skipped_attempts + 1
     }
 
     /// Returns whether `incarnation` is that of this row. Commands and sinks of older builds carry 0, which always
@@ -407,6 +425,10 @@ pub struct CompletionRow {
     /// As [`InvocationRow::input_checksum`].
     #[prost(uint32, tag = "72")]
     pub input_checksum: u32,
+    /// The failure of a step or an attempt that the invocation did not overcome, unless `outcome` repeats it. Since
+    /// [`crate::level::LAST_FAILURES`].
+    #[prost(message, optional, boxed, tag = "21")]
+    pub last_failure: Option<Box<Failure>>,
 }
 
 impl CompletionRow {
@@ -507,6 +529,9 @@ pub struct LetterRow {
     /// As [`Invoke::parts`].
     #[prost(message, repeated, tag = "13")]
     pub parts: Vec<Invoke>,
+    /// As [`CompletionRow::last_failure`].
+    #[prost(message, optional, boxed, tag = "14")]
+    pub last_failure: Option<Box<Failure>>,
 }
 
 /// The range of a service's dead letter numbers.

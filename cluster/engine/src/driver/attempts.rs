@@ -4,6 +4,7 @@
 //! whole node.
 
 mod budgets;
+mod cancelled;
 mod delegations;
 mod finishing;
 mod held;
@@ -34,6 +35,7 @@ use super::load;
 use super::offers::Offers;
 use super::replicas::Replicas;
 use super::shared::Shared;
+use crate::activity::{HandlerName, UnfinishedByHandler};
 use crate::cluster::Cluster;
 use crate::cluster::wire::CodeStatus;
 use crate::metrics::DriverMetrics;
@@ -69,6 +71,8 @@ enum Admission {
 
 pub(super) struct Attempts {
     due: VecDeque<InvocationId>,
+    /// The attempts that the entries of this pass have cancelled while they waited for a slot.
+    cancelled: Vec<InvocationId>,
     /// Due attempts of shared handlers that wait for a prepared part of their object.
     held_reads: BTreeMap<ObjectId, BTreeSet<InvocationId>>,
     /// The number of this driver's attempts that hold a slot or wait for one.
@@ -103,6 +107,7 @@ impl Attempts {
         let Shared { budgets, cluster, metrics, relayer, .. } = shared;
         Self {
             due: VecDeque::new(),
+            cancelled: Vec::new(),
             held_reads: BTreeMap::new(),
             admitted: 0,
             driver,
@@ -146,7 +151,7 @@ impl Attempts {
     }
 
     pub(super) fn any_due(&self) -> bool {
-        !self.due.is_empty() || self.held.any_released()
+        !self.due.is_empty() || !self.cancelled.is_empty() || self.held.any_released()
     }
 
     /// Returns the time until the next check for free memory, if an attempt waits for it.
@@ -157,6 +162,9 @@ impl Attempts {
     /// Starts the due attempts. Call it after a whole batch is applied, so that each attempt has its complete journal
     /// and those that ended within the batch never start.
     pub(super) fn start_due(&mut self, replicas: &mut Replicas, host: &mut HostQueue) -> Result<(), Fatal> {
+        for invocation in std::mem::take(&mut self.cancelled) {
+            self.review_waiter(invocation, replicas)?;
+        }
         while let Some(invocation) = self.poll_budgets(replicas) {
             self.start(invocation, replicas, host)?;
         }
@@ -207,7 +215,17 @@ impl Attempts {
                     ..Append::default()
                 }));
             }
-            if has_slot { Admission::Granted } else { Admission::Queued }
+            if has_slot {
+                return Admission::Granted;
+            }
+            let name = HandlerName::new(&target.service, &target.handler);
+            let since = load::due_since(replicas.view(partition), invocation, row);
+            let limits = &mut self.budgets.lock().limits;
+            // Another driver may have freed a slot meanwhile.
+            if limits.awaited_limit(invocation).is_some() {
+                limits.ages.insert(invocation, name, since);
+            }
+            Admission::Queued
         };
         let admission = match replicas.leads(partition) {
             true => check_read(partition, load::with_target(replicas.partition(partition), invocation, decide))?,
@@ -216,7 +234,10 @@ impl Attempts {
         match admission {
             Some(Admission::Granted) => self.start(invocation, replicas, host)?,
             Some(Admission::Confirming(append)) => replicas.propose(partition, Command::new(Body::Append(*append)))?,
-            Some(Admission::Queued) => self.publish_crowding(host),
+            Some(Admission::Queued) => {
+                self.review_waiter(invocation, replicas)?;
+                self.publish_crowding(host);
+            }
             Some(Admission::Held { service }) => {
                 self.end(invocation);
                 self.held.push(invocation, service);
@@ -378,6 +399,15 @@ impl Attempts {
     /// Returns the code versions that this node can run.
     pub(super) fn code(&self) -> Vec<CodeStatus> {
         self.delegations.code()
+    }
+
+    /// Adds the attempts of all drivers that wait for a slot.
+    pub(super) fn add_slot_waits(&self, handlers: &mut UnfinishedByHandler) {
+        for wait in self.budgets.lock().limits.ages.handlers() {
+            let counts = handlers.entry(wait.name.clone()).or_default();
+            counts.waiting_for_slot += wait.count;
+            counts.note_wait(wait.since);
+        }
     }
 
     pub(super) fn set_gauges(&self) {

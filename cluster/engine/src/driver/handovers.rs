@@ -13,14 +13,15 @@ use abide_model::command::{Body, Command};
 use abide_model::handover::{DrainMode, Handover};
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
 use abide_model::level;
-use abide_model::table::NodeState;
+use abide_model::table::{NodeState, Ready};
+use abide_model::view::View as _;
 use abide_partition::{FollowerProgress, Input, Partition};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::attempts::Attempts;
 use super::builds::{self, LiveVoter};
-use super::fatal::Fatal;
+use super::fatal::{Fatal, check_read};
 use super::host::HostQueue;
 use super::replicas::{BEHIND_MAX, REPORT_AGE_MAX, Replicas};
 use super::shared::Shared;
@@ -178,20 +179,33 @@ impl Handovers {
     pub(super) fn close_if_stopping(
         &self,
         id: PartitionId,
-        replicas: &Replicas,
+        replicas: &mut Replicas,
         attempts: &mut Attempts,
     ) -> Result<(), Fatal> {
-        if self.stays_closed { attempts.close(id, replicas) } else { Ok(()) }
+        if !self.stays_closed {
+            return Ok(());
+        }
+        attempts.close(id, replicas)?;
+        // The voters may stop too, so a later record might find no quorum.
+        if id != PartitionId::META && replicas.leads(id) && attempts.can_hand_over(replicas) {
+            announce(id, replicas, attempts)?;
+        }
+        Ok(())
     }
 
-    /// Announces the end of the leaderships that [`Handovers::close_all`] has closed.
-    pub(super) fn announce_stop(replicas: &mut Replicas, attempts: &mut Attempts) -> Result<(), Fatal> {
+    /// Announces the end of the leaderships that [`Handovers::close_all`] has closed. Returns the partitions with
+    /// attempts, which count as lost unless that record commits.
+    pub(super) fn announce_stop(replicas: &mut Replicas, attempts: &mut Attempts) -> Result<Vec<PartitionId>, Fatal> {
+        let mut with_attempts = Vec::new();
         for id in replicas.ids() {
             if id != PartitionId::META && replicas.leads(id) && attempts.can_hand_over(replicas) {
                 announce(id, replicas, attempts)?;
+                if check_read(id, replicas.view(id).has_rows::<Ready>())? {
+                    with_attempts.push(id);
+                }
             }
         }
-        Ok(())
+        Ok(with_attempts)
     }
 
     /// Begins the handovers that a stop, a deploy or a broken link needs.

@@ -1,6 +1,7 @@
 //! The requests with which a stopping node ends its attempts. `engine::stopping` decides when to send each.
 
 use abide_model::handover::DrainMode;
+use abide_model::id::PartitionId;
 
 use super::attempts::Attempts;
 use super::fatal::Fatal;
@@ -24,6 +25,8 @@ pub(crate) enum StopPhase {
 pub(crate) struct StopReport {
     /// The handler of each attempt that must end.
     pub(crate) unfinished: Vec<String>,
+    /// The partitions with attempts in which [`StopPhase::Interrupt`] has announced the end of the leadership.
+    pub(crate) announced: Vec<PartitionId>,
 }
 
 impl StopPhase {
@@ -34,6 +37,7 @@ impl StopPhase {
         attempts: &mut Attempts,
         host: &mut HostQueue,
     ) -> Result<StopReport, Fatal> {
+        let mut announced = Vec::new();
         match self {
             Self::Serve => {}
             Self::Drain => {
@@ -42,10 +46,10 @@ impl StopPhase {
             }
             Self::Interrupt => {
                 handovers.close_all(replicas, attempts)?;
-                Handovers::announce_stop(replicas, attempts)?;
+                announced = Handovers::announce_stop(replicas, attempts)?;
                 attempts.drain(DrainMode::Now, host);
             }
         }
-        Ok(StopReport { unfinished: attempts.unfinished() })
+        Ok(StopReport { unfinished: attempts.unfinished(), announced })
     }
 }

@@ -123,10 +123,23 @@ impl StepWait {
             self.allow_only_short_steps(deadline);
             let unfinished = self.request(StopPhase::Drain).await.unfinished;
             if unfinished.is_empty() {
-                return self.router.cluster().set_awaits_steps(false);
+                break;
             }
             notice.pause(unfinished, 0).await;
         }
+
+        // The record that no step runs also needs the peers that stop at the same time.
+        if !self.router.cluster().is_alone() {
+            let announced = self.request(StopPhase::Interrupt).await.announced;
+            let _ = timeout(RECORD_TIME, self.flush(announced)).await;
+        }
+        self.router.cluster().set_awaits_steps(false);
+    }
+
+    /// Waits until the earlier proposals have committed. An order without a target changes nothing, and follows them.
+    async fn flush(&self, partitions: Vec<PartitionId>) {
+        let flush = |partition| self.router.control_here(partition, Body::Control(Control::default()));
+        join_all(partitions.into_iter().map(flush)).await;
     }
 
     fn step_times(&self) -> &StepTimes {
@@ -150,10 +163,8 @@ impl StepWait {
                 phase = StopPhase::Drain;
                 sleep(POLL_INTERVAL).await;
             }
-            // An order without a target changes nothing, and commits after the records.
-            let flush = |partition| self.router.control_here(PartitionId(partition), Body::Control(Control::default()));
             if self.router.cluster().is_alone() {
-                join_all((0..self.router.partitions()).map(flush)).await;
+                self.flush((0..self.router.partitions()).map(PartitionId).collect()).await;
             }
         };
         let _ = timeout(RECORD_TIME, record).await;
@@ -171,6 +182,7 @@ impl StepWait {
                 }
             };
             all.unfinished.extend(report.unfinished);
+            all.announced.extend(report.announced);
         }
         all
     }

@@ -165,6 +165,7 @@ impl InvocationRecord {
             retention_ms: result.retention_ms,
             journal_retention_ms: result.journal_retention_ms,
             version: Some(result.version),
+            last_failure: result.last_failure.map(|failure| *failure),
             ..InvocationRow::default()
         };
         Self {

@@ -71,8 +71,15 @@ fn gone(id: &str) -> PageContent {
 
 /// Renders the reason why the invocation waits or has failed.
 fn situation(visit: &Visit, found: &InvocationDetails) -> Markup {
-    if let Some(Outcome::Failure { failure }) = &found.outcome {
-        return html! { section class="card padded state bad" { h2 { "Failed" } (value::failure(failure)) } };
+    let last_error =
+        found.last_failure.as_ref().map(|last| html! { h2 { "Last error before the end" } (value::failure(last)) });
+    match (&found.outcome, last_error) {
+        (Some(Outcome::Failure { failure }), last_error) => {
+            let last_error = last_error.unwrap_or_default();
+            return html! { section class="card padded state bad" { h2 { "Failed" } (value::failure(failure)) (last_error) } };
+        }
+        (Some(_), Some(last_error)) => return html! { section class="card padded state warn" { (last_error) } },
+        _ => {}
     }
     let Some((first, rest)) = found.why.as_ref().and_then(|why| why.links.split_first()) else { return html! {} };
     let last = rest.last().unwrap_or(first);

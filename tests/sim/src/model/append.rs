@@ -42,6 +42,14 @@ impl PartitionModel {
             return Ok(());
         }
         let Some(inv) = self.invocations.get_mut(&id) else { return Ok(()) };
+        if append.ends_unstarted {
+            let has_only_signals = inv.journal.iter().skip(1).all(|(code, _)| *code == Code::SIGNAL);
+            check(has_only_signals, Invariant::I5JournalAppendOnly, || {
+                format!("{id} has begun, but ends as unstarted")
+            })?;
+            self.complete(id, &Outcome::failure(Failure::new(409, "canceled")), EndCause::Order, true);
+            return Ok(());
+        }
         if inv.version.is_none() && !append.version.is_empty() {
             inv.version = Some(append.version);
         }

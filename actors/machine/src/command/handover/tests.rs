@@ -1,4 +1,4 @@
-use abide_model::command::{Body, Command, Next, Verb};
+use abide_model::command::{Append, Body, Command, FlowMessage, Next, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::handover::{AttemptYield, DrainingAttempt, Handover, InterruptReason, LEASE_MS, OpenSteps, Relay};
 use abide_model::id::InvocationId;
@@ -156,4 +156,75 @@ fn attempt_without_lease_counts_as_interrupted_only_after_an_unannounced_end() {
         }
         assert_eq!(reasons(&world.apply(lead(2))), expected);
     }
+}
+
+fn append_with(world: &mut World, messages: Vec<FlowMessage>, marks: Append) {
+    let row = world.row(id(1));
+    let term = world.machine.leader_term();
+    let append = Append { id: bytes(id(1)), term, attempt: row.attempt, seen: row.journal_len, messages, ..marks };
+    world.apply(Body::Append(append));
+}
+
+#[test]
+fn idle_flow_counts_as_interrupted_only_after_its_next_result() {
+    let mut world = World::new();
+    world.start_flow(1, plain_flow());
+    append_with(
+        &mut world,
+        vec![run(1), ran(1, "paid"), sleep(2_000, 2)],
+        Append { is_idle: true, ..Append::default() },
+    );
+    for term in [2, 3] {
+        assert_eq!(reasons(&world.apply(lead(term))), []);
+    }
+    world.at(2_000).apply(fire());
+    assert_eq!(reasons(&world.apply(lead(4))), [InterruptReason::LeaderLost]);
+}
+
+#[test]
+fn open_step_of_a_deployment_is_counted_after_a_crash() {
+    let mut world = World::new();
+    world.start_flow(1, plain_flow());
+    append_with(
+        &mut world,
+        vec![run(1), ran(1, "paid"), run(2)],
+        Append { version: "dp_1".into(), ..Append::default() },
+    );
+    let effects = world.apply(lead(2));
+    let Effect::InterruptedSteps(interrupted) = &effects[0] else { panic!("{effects:?}") };
+    assert_eq!(interrupted.steps.as_ref().unwrap().count, 1);
+}
+
+#[test]
+fn flow_ends_as_unstarted_only_if_no_earlier_leader_may_have_run_it() {
+    let planned = || Body::Handover(Handover { draining: Vec::new(), is_withdrawn: false });
+    for (records, expected) in [
+        (vec![], "completed"),
+        (vec![planned(), lead(2), planned(), lead(3)], "completed"),
+        (vec![lead(2)], "running"),
+        (vec![lead(2), planned(), lead(3)], "running"),
+    ] {
+        let mut world = World::new();
+        world.apply(invoked(keyed(1, plain_flow())));
+        for record in records {
+            world.apply(record);
+        }
+        world.apply(order(id(1), Verb::Cancel));
+        append_with(&mut world, Vec::new(), Append { ends_unstarted: true, ..Append::default() });
+        assert_eq!(world.status(id(1)), expected);
+    }
+}
+
+#[test]
+fn handover_during_the_takeover_from_a_lost_leader_hides_no_attempt() {
+    // More than one chunk.
+    const FLOWS: usize = 300;
+    let mut world = World::new();
+    for number in (1..).take(FLOWS) {
+        world.start_flow(number, plain_flow());
+    }
+    let first_chunk = reasons(&world.apply(lead(2))).len();
+    world.apply(Body::Handover(Handover { draining: Vec::new(), is_withdrawn: false }));
+    world.apply(lead(3));
+    assert_eq!(reasons(&world.apply(fire())).len(), FLOWS - first_chunk);
 }

@@ -94,6 +94,10 @@ impl Finishing {
         self.closed.get_mut(&partition).map(|due| due.push(invocation)).is_some()
     }
 
+    pub(super) fn is_closed(&self, partition: PartitionId) -> bool {
+        self.closed.contains_key(&partition)
+    }
+
     #[inline]
     pub(super) fn end(&mut self, invocation: InvocationId) {
         self.attempts.remove(&invocation);

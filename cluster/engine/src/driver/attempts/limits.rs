@@ -5,13 +5,14 @@
 //! An attempt takes a slot under all of its limits at once. It queues at the first limit that is reached, so a limit
 //! never delays unrelated attempts.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 
 use abide_model::hold::CodeSite;
 use abide_model::id::InvocationId;
 use abide_sdk::Registry;
 
-use super::shares::{FairSlots, ShareId};
+use super::shares::{FairSlots, QueuePosition, ShareId};
+use crate::driver::wait_ages::WaitAges;
 
 type LimitIndex = usize;
 
@@ -29,6 +30,21 @@ struct SlotClaim {
     id: InvocationId,
     share: ShareId,
     limits: Vec<LimitIndex>,
+    /// Whether it enters each queue at the front.
+    is_expedited: bool,
+}
+
+#[derive(Clone, Copy)]
+enum SlotQueue {
+    Node(ShareId),
+    Pool(LimitIndex),
+}
+
+/// The place of a queued attempt.
+#[derive(Clone, Copy)]
+struct SlotWait {
+    queue: SlotQueue,
+    position: QueuePosition,
 }
 
 pub(super) struct ConcurrencyLimits {
@@ -39,19 +55,23 @@ pub(super) struct ConcurrencyLimits {
     /// Running attempts and their limits.
     running: BTreeMap<InvocationId, SlotClaim>,
     /// Queued attempts. Each is in exactly one queue.
-    waiting: HashMap<InvocationId, SlotLimit>,
+    waiting: HashMap<InvocationId, SlotWait>,
+    /// The number of entries into any queue, which orders them.
+    entries: u64,
+    /// The handlers and ages of the queued attempts. Callers add them, because that takes a read.
+    pub(super) ages: WaitAges,
 }
 
 /// The slots of one concurrency limit and the queue for them.
 struct SlotPool {
     max: usize,
     taken: usize,
-    queue: VecDeque<SlotClaim>,
+    queue: BTreeMap<QueuePosition, SlotClaim>,
 }
 
 impl SlotPool {
     fn new(max: usize) -> Self {
-        Self { max, taken: 0, queue: VecDeque::new() }
+        Self { max, taken: 0, queue: BTreeMap::new() }
     }
 
     fn is_full(&self) -> bool {
@@ -89,6 +109,8 @@ impl ConcurrencyLimits {
             of_handler,
             running: BTreeMap::new(),
             waiting: HashMap::new(),
+            entries: 0,
+            ages: WaitAges::default(),
         }
     }
 
@@ -106,7 +128,10 @@ impl ConcurrencyLimits {
     }
 
     pub(super) fn awaited_limit(&self, id: InvocationId) -> Option<SlotLimit> {
-        self.waiting.get(&id).copied()
+        match self.waiting.get(&id)?.queue {
+            SlotQueue::Node(_) => Some(SlotLimit::Node),
+            SlotQueue::Pool(_) => Some(SlotLimit::Concurrency),
+        }
     }
 
     pub(super) fn running(&self) -> impl Iterator<Item = InvocationId> {
@@ -126,18 +151,16 @@ impl ConcurrencyLimits {
             limits.extend(self.of_service.get(site.service));
             limits.extend(self.of_handler.get(&(site.service.to_owned(), site.handler.to_owned())));
         }
-        self.admit(SlotClaim { id, share: ShareId::of(site), limits })
+        self.admit(SlotClaim { id, share: ShareId::of(site), limits, is_expedited: false })
     }
 
     fn admit(&mut self, claim: SlotClaim) -> bool {
         if !self.node.has_slot_for(claim.share) {
-            self.waiting.insert(claim.id, SlotLimit::Node);
-            self.node.push(claim.share, claim);
+            self.enqueue(SlotQueue::Node(claim.share), claim);
             return false;
         }
         if let Some(full) = claim.limits.iter().copied().find(|limit| self.limits[*limit].is_full()) {
-            self.waiting.insert(claim.id, SlotLimit::Concurrency);
-            self.limits[full].queue.push_back(claim);
+            self.enqueue(SlotQueue::Pool(full), claim);
             return false;
         }
         self.node.take(claim.share);
@@ -148,28 +171,74 @@ impl ConcurrencyLimits {
         true
     }
 
+    fn enqueue(&mut self, queue: SlotQueue, claim: SlotClaim) {
+        self.entries += 1;
+        let position =
+            if claim.is_expedited { QueuePosition::Front(self.entries) } else { QueuePosition::Back(self.entries) };
+        self.waiting.insert(claim.id, SlotWait { queue, position });
+        match queue {
+            SlotQueue::Node(share) => self.node.push(share, position, claim),
+            SlotQueue::Pool(limit) => {
+                self.limits[limit].queue.insert(position, claim);
+            }
+        }
+    }
+
+    fn dequeue(&mut self, id: InvocationId) -> Option<(SlotQueue, SlotClaim)> {
+        let SlotWait { queue, position } = self.waiting.remove(&id)?;
+        let claim = match queue {
+            SlotQueue::Node(share) => self.node.remove(share, position),
+            SlotQueue::Pool(limit) => self.limits[limit].queue.remove(&position),
+        };
+        Some((queue, claim?))
+    }
+
+    /// Removes an attempt from its queue. Returns `false` if it is in none, for example because it has got its slot.
+    pub(super) fn withdraw(&mut self, id: InvocationId) -> bool {
+        let was_queued = !self.waiting.is_empty() && self.dequeue(id).is_some();
+        if was_queued {
+            self.ages.remove(id);
+        }
+        was_queued
+    }
+
+    /// Moves a queued attempt ahead of all that are not expedited.
+    pub(super) fn expedite(&mut self, id: InvocationId) {
+        if let Some((queue, claim)) = self.dequeue(id) {
+            self.enqueue(queue, SlotClaim { is_expedited: true, ..claim });
+        }
+    }
+
     /// Returns the id if the attempt has got its slots. One that reaches another limit moves to that queue.
     fn readmit(&mut self, claim: SlotClaim) -> Option<InvocationId> {
         let id = claim.id;
         self.waiting.remove(&id);
-        self.admit(claim).then_some(id)
+        let has_slots = self.admit(claim);
+        if has_slots {
+            self.ages.remove(id);
+        }
+        has_slots.then_some(id)
     }
 
     /// Removes the running and queued attempts that match `of`. Returns the invocations that can start in the freed
     /// slots.
     pub(super) fn abandon(&mut self, of: impl Fn(InvocationId) -> bool) -> Vec<InvocationId> {
         for pool in &mut self.limits {
-            pool.queue.retain(|claim| !of(claim.id));
+            pool.queue.retain(|_, claim| !of(claim.id));
         }
         self.node.retain(|claim| !of(claim.id));
         self.waiting.retain(|id, _| !of(*id));
+        self.ages.remove_all(&of);
         let lost: Vec<InvocationId> = self.running.keys().copied().filter(|id| of(*id)).collect();
         lost.into_iter().flat_map(|id| self.end(id)).collect()
     }
 
-    /// Frees an attempt's slots. Returns the queued attempts that took them.
+    /// Frees an attempt's slots or its place in a queue. Returns the queued attempts that took them.
     pub(super) fn end(&mut self, id: InvocationId) -> Vec<InvocationId> {
-        let Some(freed) = self.running.remove(&id) else { return Vec::new() };
+        let Some(freed) = self.running.remove(&id) else {
+            self.withdraw(id);
+            return Vec::new();
+        };
         self.node.release(freed.share);
         for limit in &freed.limits {
             self.limits[*limit].taken -= 1;
@@ -180,7 +249,7 @@ impl ConcurrencyLimits {
         }
         for limit in freed.limits {
             while !self.limits[limit].is_full()
-                && let Some(claim) = self.limits[limit].queue.pop_front()
+                && let Some((_, claim)) = self.limits[limit].queue.pop_first()
             {
                 next.extend(self.readmit(claim));
             }
@@ -227,6 +296,39 @@ mod tests {
         assert_eq!(attempts.end(id(1)), [id(2)]);
         assert_eq!(attempts.end(id(2)), []);
         assert!(attempts.start(id(3), site("S", "h")));
+    }
+
+    /// Returns a node and a handler that each have one slot.
+    fn single_slots() -> [ConcurrencyLimits; 2] {
+        [attempts(1, &[], &[]), attempts(10, &[], &[("S", "h", 1)])]
+    }
+
+    #[test]
+    fn ended_waiters_leave_their_queue() {
+        const WAITERS: u64 = 100_000;
+        for mut attempts in single_slots() {
+            for n in 0..=WAITERS {
+                attempts.start(id(n), site("S", "h"));
+            }
+            for n in (1..=WAITERS).rev() {
+                assert_eq!(attempts.end(id(n)), []);
+            }
+            assert_eq!((attempts.queued(), attempts.is_node_full()), (0, false));
+            assert!(!attempts.withdraw(id(0)), "it has its slot");
+            assert_eq!(attempts.end(id(0)), []);
+        }
+    }
+
+    #[test]
+    fn expedited_waiter_gets_the_next_slot() {
+        for mut attempts in single_slots() {
+            for n in 0..3 {
+                attempts.start(id(n), site("S", "h"));
+            }
+            attempts.expedite(id(2));
+            assert_eq!(attempts.end(id(0)), [id(2)]);
+            assert_eq!(attempts.end(id(2)), [id(1)]);
+        }
     }
 
     #[test]

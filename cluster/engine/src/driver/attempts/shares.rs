@@ -4,7 +4,7 @@
 //! A step that never ends cannot give its slot back. The last tenth is thus reserved for handlers that hold under 10 % and
 //! scopes that hold under 1 %. Its second half is only for handlers that hold under 1 %.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use abide_model::hold::CodeSite;
@@ -27,6 +27,13 @@ impl ShareId {
         let scope = Scope::split(site.key).map_or(0, |(scope, _)| hasher.hash_one(scope.name()));
         Self { handler: hasher.hash_one((site.service, site.handler)), scope }
     }
+}
+
+/// The place of a waiter in its queue. The least one is served first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum QueuePosition {
+    Front(u64),
+    Back(u64),
 }
 
 pub(super) struct FairSlots<T> {
@@ -53,7 +60,7 @@ struct ScopeShare<T> {
     taken: usize,
     /// The tick of its latest slot, or of its first waiter.
     served: u64,
-    queue: VecDeque<T>,
+    queue: BTreeMap<QueuePosition, T>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -94,8 +101,12 @@ impl<T> FairSlots<T> {
         self.change(id, |share| share.taken -= 1);
     }
 
-    pub(super) fn push(&mut self, id: ShareId, waiter: T) {
-        self.change(id, |share| share.queue.push_back(waiter));
+    pub(super) fn push(&mut self, id: ShareId, position: QueuePosition, waiter: T) {
+        self.change(id, |share| share.queue.insert(position, waiter));
+    }
+
+    pub(super) fn remove(&mut self, id: ShareId, position: QueuePosition) -> Option<T> {
+        self.change(id, |share| share.queue.remove(&position))
     }
 
     /// Removes the next waiter for which a slot is free.
@@ -105,13 +116,13 @@ impl<T> FairSlots<T> {
             let handler = &self.handlers[&id.handler];
             (handler.taken, handler.served)
         })?;
-        self.change(id, |share| share.queue.pop_front())
+        self.change(id, |share| share.queue.pop_first()).map(|(_, waiter)| waiter)
     }
 
     pub(super) fn retain(&mut self, keeps: impl Fn(&T) -> bool) {
         let waiting: Vec<_> = self.contenders.iter().flat_map(|handler| self.waiting_scopes(*handler)).collect();
         for id in waiting {
-            self.change(id, |share| share.queue.retain(&keeps));
+            self.change(id, |share| share.queue.retain(|_, waiter| keeps(waiter)));
         }
     }
 
@@ -126,7 +137,7 @@ impl<T> FairSlots<T> {
         let new_handler = || HandlerShare { taken: 0, served, scopes: BTreeMap::new(), contenders: BTreeSet::new() };
         let handler = self.handlers.entry(id.handler).or_insert_with(new_handler);
         let share =
-            handler.scopes.entry(id.scope).or_insert_with(|| ScopeShare { taken: 0, served, queue: VecDeque::new() });
+            handler.scopes.entry(id.scope).or_insert_with(|| ScopeShare { taken: 0, served, queue: BTreeMap::new() });
         let before = ScopeRank { taken: share.taken, served: share.served, scope: id.scope };
         handler.contenders.remove(&before);
         let result = change(share);

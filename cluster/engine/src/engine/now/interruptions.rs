@@ -17,10 +17,13 @@ pub(super) fn rows<'a>(reports: impl Iterator<Item = &'a InterruptionReport>) ->
 }
 
 fn row(reports: &[&InterruptionReport]) -> Option<ProblemRow> {
-    let latest = reports.iter().max_by_key(|report| report.last_at)?;
+    let latest = reports.iter().max_by_key(|report| (report.steps > 0, report.last_at))?;
     let reason = InterruptReason::ALL.into_iter().find(|reason| reason.word() == latest.reason)?;
     let invocation = InvocationId::from_bytes(&latest.invocation)?;
-    let check = format!("check that the steps can run twice; the latest is in {invocation}");
+    let check = match latest.steps {
+        0 => "check that its steps can run twice; only that leader knew whether one ran".to_owned(),
+        _ => format!("check that the steps can run twice; the latest is in {invocation}"),
+    };
     Some(ProblemRow {
         kind: ProblemKind::CutOff,
         severity: Severity::Note,

@@ -267,6 +267,12 @@ impl Operations {
         self.ops.iter().filter(|(_, op)| op.is_blocking() && op.kind != OpKind::Timeout).map(|(id, _)| *id)
     }
 
+    /// Returns whether the code waits for a result, and every step that it has created has one.
+    pub(super) fn waits_without_steps(&self) -> bool {
+        let pending = || self.waiting_for.values().flatten().filter_map(|id| self.ops.get(id));
+        pending().all(|op| op.kind != OpKind::Step) && pending().any(Op::is_blocking)
+    }
+
     /// Returns whether the code awaits more than steps and their timeouts.
     pub(super) fn awaits_more_than_steps(&self) -> bool {
         self.ops.values().any(|op| op.is_blocking() && !matches!(op.kind, OpKind::Step | OpKind::Timeout))

@@ -140,6 +140,14 @@ impl Replay {
         OpenSteps::of(self.steps.running.values().map(|step| &*step.name))
     }
 
+    /// Returns whether only another notification can lead to a step. A commit can start one, or reveal its result.
+    pub(in crate::attempt) fn is_idle(&self) -> bool {
+        !self.runs_step()
+            && self.results.find_local(|_| true).is_none()
+            && self.ops.waits_without_steps()
+            && self.is_caught_up()
+    }
+
     pub(in crate::attempt) fn steps_without_timeout(&self) -> Option<OpenSteps> {
         self.open_steps().filter(|_| !self.ops.has_pending_timeout())
     }
