@@ -25,6 +25,7 @@ use crate::env::{BoundService, Env};
 use crate::event::Fields;
 use crate::fault::{AttemptFault, FailedTurn};
 use crate::port::Port;
+use crate::request_log::RequestStage;
 use crate::trace::now_us;
 use crate::turn::{self, TurnOutput, TurnRequest};
 use output::TurnDraft;
@@ -160,10 +161,14 @@ impl<P: Port> DeployedTurn<P> {
         let context = tracer.and_then(|_| TraceContext::of(request.headers));
         let parent = context.map(|context| context.traceparent(SpanId(self.env.random.u64().max(1))));
         let start_us = context.map_or(0, |_| now_us());
+        RequestStage::AttemptStarted { attempt: None }.log(request.id, request.target);
         let ended = match self.exchange(request, failures, parent).await {
             Err(RemoteFailure { failure, next: Some(Next::Fail(_)) }) => Ok(Err(for_caller(failure))),
             ended => ended,
         };
+        if let Err(failed) = &ended {
+            RequestStage::AttemptFailed { attempt: None, code: failed.failure.code }.log(request.id, request.target);
+        }
         if let (Some(tracer), Some(context), Some(parent)) = (tracer, context, parent) {
             let outcome = match &ended {
                 Ok(Ok(_)) => SpanOutcome::Success,

@@ -114,6 +114,8 @@ pub struct StartAttempt {
     pub last_failure: Option<abide_model::protocol::Failure>,
     /// The steps that have failed in earlier attempts.
     pub retries: Option<Box<abide_model::retries::StepRetries>>,
+    /// See [`abide_model::table::InvocationRow::handled_len`].
+    pub handled_len: u32,
     /// All entries, from the Input at index 0; with `stored`, only the Input. Empty for turns.
     pub journal: Vec<JournalRow>,
     /// The whole journal, if it is too large to load at once.

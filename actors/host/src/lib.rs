@@ -54,6 +54,8 @@ mod parking;
 pub mod peer_rules;
 pub mod port;
 mod random;
+pub mod replayed_metrics;
+pub mod request_log;
 mod rotation;
 mod service;
 mod settings;

@@ -25,6 +25,7 @@ use crate::fault::AttemptFault;
 use crate::guard::{Guarded, catch};
 use crate::outgoing;
 use crate::port::Port;
+use crate::request_log::RequestStage;
 use crate::trace::{LogScope, Propagation, now_us};
 
 /// A request as user code sees it.
@@ -326,7 +327,11 @@ fn observed<P: Port, T>(
     let sampled = tracer.and_then(|tracer| Some((tracer, TraceContext::of(request.headers)?, now_us())));
     // A handler that panicked may have left the mark set.
     let _ = abide_sdk::__private::take_caller_read();
+    RequestStage::AttemptStarted { attempt: None }.log(request.id, request.target);
     let result = LogScope::new(request.id, request.headers).run(attempt);
+    if let Err(TurnError::Broken(fault)) = &result {
+        RequestStage::AttemptFailed { attempt: None, code: fault.failure.code }.log(request.id, request.target);
+    }
     if let Some((tracer, context, start_us)) = sampled {
         let outcome = match &result {
             Ok(_) => SpanOutcome::Success,

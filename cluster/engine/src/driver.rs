@@ -45,6 +45,7 @@ mod peers;
 mod periodic;
 mod read_ahead;
 mod replicas;
+mod request_log;
 mod requests;
 #[cfg(feature = "testing")]
 mod rule;
@@ -52,6 +53,7 @@ mod settings;
 mod shared;
 mod stopping;
 mod store;
+mod wait_ages;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -199,7 +201,7 @@ impl Driver {
                 handovers: Handovers::new(&shared),
                 peers: Peers::new(&shared, index, frames.clone(), unsaved.clone(), now),
                 due: Due::new(runner, &shared, index, now),
-                gauges: Gauges::new(cluster, metrics, now),
+                gauges: Gauges::new(cluster, metrics, number, now),
                 replicas: Replicas::new(&shared, index, &state, snapshots.clone(), deployments.clone(), now),
                 #[cfg(feature = "testing")]
                 canary: None,
@@ -505,6 +507,7 @@ impl Driver {
         if !self.ensure_replica(id, ReplicaId::from_u64(message.to))? {
             return Ok(());
         }
+        self.replicas.note_transfer(id, &message);
         if self.replicas.depose_early(id, &message) {
             self.abandon(id);
         }
@@ -612,6 +615,7 @@ impl Driver {
             Output::Leading { term } => {
                 peers.on_leader_change();
                 replicas.lead(id, term, host)?;
+                self.gauges.lead(id);
                 self.handovers.close_if_stopping(id, replicas, &mut self.attempts)?;
             }
             Output::Following { term, leader } => {
@@ -642,6 +646,8 @@ impl Driver {
     }
 
     fn on_effect(&mut self, id: PartitionId, effect: Effect) -> Result<(), Fatal> {
+        request_log::on_effect(&effect, id, &self.replicas);
+        self.gauges.observe(id, &effect, &self.replicas);
         let Self { replicas, requests, attempts, due, host, .. } = self;
         match effect {
             Effect::Enqueued { object, work } => {
@@ -658,6 +664,7 @@ impl Driver {
                 if attempts.is_accepted(invocation, attempt) => {}
             // A shared flow must see its object at least as new as the result that it receives.
             Effect::Notify { invocation, attempt, index, entry } => {
+                attempts.note_cancellation(invocation, &entry);
                 attempts.refresh(invocation, replicas)?;
                 attempts.notify(invocation, HostEvent::Notify { invocation, attempt, index, entry }, host);
             }
@@ -675,6 +682,8 @@ impl Driver {
                 attempts.end(invocation);
             }
             Effect::AttemptStopped { invocation } => attempts.end(invocation),
+            Effect::AttemptFailed { service, handler } => requests.count_failed_attempt(&service, &handler),
+            Effect::WaitChanged { .. } => {}
             Effect::TurnRejected { object, activation } => {
                 requests.void_activation(activation);
                 host.push_for(object, |object| HostEvent::Rejected { object, activation });
@@ -692,6 +701,8 @@ impl Driver {
                 requests.on_completed(&Completion { invocation, outcome, expires_at }, &target, &origin, replicas);
                 attempts.end(invocation);
             }
+            // Only the log reports it.
+            Effect::DeadLetter { .. } => {}
             Effect::ScheduleDue { schedule, .. } => due.add_schedule(schedule),
             Effect::TimerFired { due: due_at, at } => due.count_fired_timer(due_at, at),
             Effect::Warn(warning) => host.handle().containment().warn(&warning, crate::clock::now()),
@@ -761,6 +772,7 @@ impl Driver {
     /// Drops all state that depends on leading the partition, and fails its waiting requests.
     fn abandon(&mut self, id: PartitionId) {
         self.requests.abandon(id, &self.replicas, &mut self.host);
+        self.gauges.abandon(id);
         let draining = self.attempts.abandon(id, &self.replicas);
         self.host.broadcast(|| HostEvent::Lost { partition: id, draining: draining.clone() });
     }

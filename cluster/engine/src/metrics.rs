@@ -7,19 +7,19 @@
 mod alias;
 mod archive;
 mod driver;
+mod fanout;
 mod flows;
 mod inventory;
 mod listener;
 mod process;
+mod recorder;
 mod subscription;
 
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use metrics::{Unit, describe_counter, describe_gauge, describe_histogram};
-use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 
-use crate::activity::SECONDS_BUCKETS;
+pub use crate::activity::DURATION_BUCKETS;
 use crate::shutdown::Stop;
 pub use archive::{ArchiveMetrics, BackupAges};
 pub(crate) use driver::read_counter;
@@ -28,6 +28,7 @@ pub(crate) use flows::FlowTimes;
 pub use inventory::{INVENTORY, MetricDoc, MetricKind, inventory_table};
 pub use listener::{HandlerMetrics, InFlight, ListenerMetrics, Rejection, Rejections, UNKNOWN};
 pub use process::count_dropped_log_line;
+pub use recorder::{RecorderError, install_with, recorder, render};
 pub use subscription::SubscriptionMetrics;
 
 /// Bounds of the batch size histograms, in commands.
@@ -35,29 +36,6 @@ pub const COMMANDS_BUCKETS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128
 
 /// Interval for folding samples into the histograms. Each sample occupies memory until then.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Returns the Prometheus recorder that all nodes of the process share. The first call installs it.
-///
-/// When the embedding program has installed a recorder of its own, that one receives the metrics, and this one renders
-/// an empty page.
-pub fn recorder() -> &'static PrometheusHandle {
-    static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
-    RECORDER.get_or_init(|| {
-        let recorder = PrometheusBuilder::new()
-            .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), SECONDS_BUCKETS)
-            .and_then(|builder| {
-                builder.set_buckets_for_metric(Matcher::Suffix("_commands".to_owned()), COMMANDS_BUCKETS)
-            })
-            .expect("the bucket lists are not empty")
-            .build_recorder();
-        let handle = recorder.handle();
-        if metrics::set_global_recorder(recorder).is_err() {
-            tracing::info!("metrics go to the recorder of the embedding program; /metrics stays empty");
-        }
-        describe();
-        handle
-    })
-}
 
 /// Exports the version of Abide, given as `number` or `number (commit)`, and the release of the program.
 pub fn set_version(version: &'static str, release: Option<&str>) {
@@ -93,15 +71,6 @@ pub async fn upkeep(stop: Stop) {
             () = tokio::time::sleep(UPKEEP_INTERVAL) => handle.run_upkeep(),
         }
     }
-}
-
-/// Renders `/metrics` in the Prometheus text format.
-#[must_use]
-pub fn render(handle: &PrometheusHandle) -> String {
-    process::observe();
-    let page = handle.render();
-    let aliases = alias::render(&page);
-    page + &aliases
 }
 
 fn describe() {

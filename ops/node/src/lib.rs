@@ -11,7 +11,7 @@ mod open_files;
 mod operators;
 
 pub use abide_api::input::environment;
-pub use abide_engine::metrics::count_dropped_log_line;
+pub use abide_engine::metrics::{RecorderError, count_dropped_log_line, install_with as install_recorder};
 pub use abide_engine::shutdown::Stop;
 #[cfg(feature = "testing")]
 pub use abide_engine::{check::check_registry, testing};

@@ -188,7 +188,7 @@ pub use abide_sdk::{
     Terminal, Timeout, TransactionError, Transport, TransportError, Turn, UnknownTarget, Workflow, client,
     decode_fields, encode_fields, handlers, helper, object, prelude, service, workflow,
 };
-pub use abide_sdk::{Hit, HitCount, HitPage, IndexRequest, IndexValue, KeyPage, TypedQuery};
+pub use abide_sdk::{Hit, HitCount, HitPage, IndexRequest, IndexValue, KeyPage, TypedQuery, is_replaying};
 
 /// The sections, values and errors of a [`Config`]. Later releases may add fields to a section.
 #[cfg(feature = "server")]
@@ -234,7 +234,9 @@ pub use abide_sdk::{IsolationLevel, PostgresStep};
 pub use schedules::Schedules;
 #[cfg(feature = "server")]
 #[cfg_attr(docsrs, doc(cfg(feature = "server")))]
-pub use server::{Config, Ingress, LiveIngress, Removed, RouterContext, Running, Server, ServerBuilder, StartError};
+pub use server::{
+    Config, Ingress, LiveIngress, RecorderError, Removed, RouterContext, Running, Server, ServerBuilder, StartError,
+};
 
 #[cfg(feature = "testing")]
 #[cfg_attr(docsrs, doc(cfg(feature = "testing")))]

@@ -25,10 +25,10 @@ use crate::supervisor::Supervisor;
 #[cfg(not(feature = "postgres"))]
 use crate::without_postgres::PostgresProjections;
 
-pub use abide_node::StartError;
 pub use abide_node::config::Config;
 pub use abide_node::ingress::{Ingress, LiveIngress, RouterContext};
 pub use abide_node::node::Removed;
+pub use abide_node::{RecorderError, StartError};
 
 /// Exit code for a command line or configuration that cannot be used.
 const EXIT_USAGE: u8 = 2;
@@ -48,6 +48,18 @@ impl Server {
     /// Fails if the system refuses a thread or a socket.
     pub fn quarantine_crashes() -> std::io::Result<()> {
         quarantine_crashes(logging::flush)
+    }
+
+    /// Installs the global recorder of the crate `metrics`, so that both `/metrics` and `recorder` receive all metrics of
+    /// the node and of the program. Neither counts replayed code.
+    ///
+    /// Call it instead of `metrics::set_global_recorder`, before the first node starts. A program without a recorder of
+    /// its own need not call it. `recorder` must come from version 0.24 of that crate.
+    ///
+    /// # Errors
+    /// Fails if the process already has a global recorder, for example because a node has started.
+    pub fn install_recorder(recorder: impl metrics::Recorder + Sync + 'static) -> Result<(), RecorderError> {
+        abide_node::install_recorder(recorder)
     }
 
     /// Returns a builder without handlers.

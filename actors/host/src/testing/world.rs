@@ -349,6 +349,7 @@ impl World {
             failures: row.work.failures,
             last_failure: None,
             retries: None,
+            handled_len: 0,
             journal: row.journal.clone(),
             fields: fields.unwrap_or_default(),
             idempotency_key: None,

@@ -2,6 +2,7 @@
 
 use abide_host::Refusal;
 use abide_host::admission::HandlerRequest;
+use abide_host::request_log::RequestStage;
 use abide_host::transaction::TransactionPlan;
 use abide_model::command::Form;
 use abide_model::hold::CodeSite;
@@ -30,6 +31,7 @@ impl Engine {
         let plan = TransactionPlan::new(&self.0.registry, parts).map_err(Refusal::Invalid)?;
         let (id, invoke) =
             plan.admit(request, self.0.retention, self.clock(), random::u128).map_err(Refusal::Invalid)?;
+        RequestStage::Received { is_send: invoke.one_way }.log(id, invoke.target.as_ref());
         let mut charges = Vec::new();
         for part in plan.parts() {
             let key = &part.request.key;

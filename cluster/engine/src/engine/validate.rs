@@ -175,10 +175,10 @@ impl Validator {
         let typed = self.run_user_code(site, move || {
             flow.state = fields.into_iter().map(|(field, value)| (field, Binary(value.into()))).collect();
             let attempt = replay::attempt(&code, &flow, now).ok()?;
-            match signal {
+            abide_host::replayed_metrics::without_replays(|| match signal {
                 SignalId::Index(number) => attempt.check_awakeable(number, &value),
                 SignalId::Name(name) => attempt.check_signal(name, &value),
-            }
+            })
         });
         Ok(match typed.await?.flatten() {
             Some(Ok(())) => Ok(body),

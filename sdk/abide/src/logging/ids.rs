@@ -35,6 +35,9 @@ where
             field("trace_id", &parent.trace)?;
             field("span_id", &parent.span)?;
         }
+        if abide_sdk::is_replaying() {
+            writer.write_str(if *format == LineFormat::Json { r#","replayed":true"# } else { " replayed=true" })?;
+        }
         writer.write_str(end)
     }
 }

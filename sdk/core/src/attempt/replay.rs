@@ -14,6 +14,7 @@ mod entries;
 mod failures;
 mod foreign;
 mod gates;
+mod handled;
 mod helpers;
 mod history;
 mod inner;
@@ -68,6 +69,7 @@ use entries::FlowEntries;
 use failures::StepFailures;
 use gates::Gates;
 pub use gates::RehearsalReport;
+use handled::HandledResults;
 pub(crate) use helpers::ObjectAddress;
 use inner::InnerCommands;
 use mistakes::FlowMistakes;
@@ -126,6 +128,7 @@ pub(crate) struct Replay {
     pub(crate) facts: FlowFacts,
     journal: JournalCursor,
     results: PendingResults,
+    handled: HandledResults,
     ops: Operations,
     outgoing: Outgoing,
     state: StateTracker,
@@ -192,6 +195,7 @@ impl Replay {
             facts,
             journal: JournalCursor::default(),
             results: PendingResults::default(),
+            handled: HandledResults::default(),
             ops: Operations::new(),
             outgoing: Outgoing::default(),
             state: StateTracker::new(start.fields),
@@ -358,6 +362,7 @@ impl Replay {
                 self.fail(failure, None);
             }
         }
+        self.review_mark();
     }
 
     /// Takes the messages that are ready to propose.

@@ -1,5 +1,7 @@
 use abide_model::codec::{LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13};
-use abide_model::command::{AttemptFailed, Body, Invoke, Next, Verb};
+use abide_model::command::{AttemptFailed, Body, Invoke, Next, Target, Verb};
+use abide_model::effect::Effect;
+use abide_model::id::InvocationId;
 use abide_model::limits::FAILURES_KEPT;
 use abide_model::table::Failures;
 use bytes::Bytes;
@@ -7,6 +9,10 @@ use bytes::Bytes;
 use crate::testing::*;
 
 const RETRY: Next = Next::RetryAfter(100);
+
+fn dead_letter(invocation: InvocationId, target: Target) -> Effect {
+    Effect::DeadLetter { invocation, target: Box::new(target), code: 500 }
+}
 
 #[test]
 fn first_failure_time_from_level_11_outlasts_the_history() {
@@ -83,7 +89,8 @@ fn failure_for_good_is_the_outcome_and_frees_the_key() {
     let id_ = world.start_flow(1, flow_on("k"));
     world.apply(invoked(invoke(2, turn_on("k"))));
     let effects = world.fail(id_, Next::Fail(true));
-    assert_eq!(others(&effects), [completed(id_, failure(500, "boom")), abort(id_, Some("k"))]);
+    let letter = dead_letter(id_, flow_on("k"));
+    assert_eq!(others(&effects), [letter, completed(id_, failure(500, "boom")), abort(id_, Some("k"))]);
     assert_eq!((enqueued(&effects), world.object().head), (vec![id(2)], 1));
 }
 
@@ -173,7 +180,8 @@ fn failed_call_may_be_paused_or_fail_for_good() {
     assert_eq!((effects, world.status(id(1))), (vec![accepted(5, id(1)), attempt_stopped(id(1))], "paused"));
     let effects = world.apply_request(6, failed_call(keyed(2, turn_on("k")), Next::Fail(true)));
     let end = completed(id(2), failure(500, "boom"));
-    assert_eq!(others(&effects), [accepted(6, id(2)), timer_set(6000), end, abort(id(2), Some("k"))]);
+    let letter = dead_letter(id(2), turn_on("k"));
+    assert_eq!(others(&effects), [accepted(6, id(2)), letter, timer_set(6000), end, abort(id(2), Some("k"))]);
     assert!(world.object().is_idle());
 }
 

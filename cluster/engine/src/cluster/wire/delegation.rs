@@ -78,6 +78,8 @@ pub(crate) struct WireAttempt {
     pub(crate) retries: Option<Box<abide_model::retries::StepRetries>>,
     #[prost(fixed64, tag = "26")]
     pub(crate) life: u64,
+    #[prost(uint32, tag = "27")]
+    pub(crate) handled_len: u32,
 }
 
 /// Events for one attempt that the receiver runs, in log order.
@@ -147,6 +149,7 @@ impl WireAttempt {
             last_failure: start.last_failure,
             retries: start.retries,
             life: start.life,
+            handled_len: start.handled_len,
             collections: Vec::new(),
             entries_in_replica: false,
             replica_version_min: 0,
@@ -192,6 +195,7 @@ impl WireAttempt {
             last_failure: self.last_failure,
             retries: self.retries,
             life: self.life,
+            handled_len: self.handled_len,
             partition,
             work,
             object,
@@ -249,6 +253,7 @@ mod tests {
             last_failure: Some(Failure::new(500, "down")),
             retries: Some(Box::default()),
             life: 9,
+            handled_len: 10,
             journal: vec![entry],
             fields: [("total".to_owned(), Bytes::from_static(b"100"))].into(),
             idempotency_key: None,

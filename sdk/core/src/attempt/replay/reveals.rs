@@ -49,6 +49,7 @@ impl Replay {
     fn reveal_event(&mut self, place: usize) {
         let Some(event) = self.take_event(place) else { return };
         self.journal.reach(event.index);
+        self.handled.reveal(event.index);
         if let (Some(observer), Code::CALL_DONE, NotificationId::Completion(completion)) =
             (self.observation.observer(), event.code, &event.on)
         {
@@ -80,9 +81,10 @@ impl Replay {
     /// running and hold its key. Returns `false` while an id is in flight.
     fn cancel_at(&mut self, place: usize) -> bool {
         let Some(unknown) = self.ops.unknown_callee() else {
-            let _cancellation = self.results.remove(place);
+            let cancellation = self.results.remove(place);
+            self.handled.reveal(cancellation.as_ref().map_or(u32::MAX, |event| event.index));
             #[cfg(feature = "sqlx")]
-            self.postgres.note_cancellation(_cancellation, self.ops.interruptible().count());
+            self.postgres.note_cancellation(cancellation, self.ops.interruptible().count());
             self.cancel();
             return true;
         };

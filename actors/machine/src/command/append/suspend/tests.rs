@@ -99,3 +99,17 @@ fn suspension_counts_as_progress() {
     world.append(flow, vec![suspend(&[9], &[])]);
     assert_eq!(world.row(flow).failures, 0);
 }
+
+#[test]
+fn suspension_that_a_signal_overtakes_leaves_that_signal_unhandled() {
+    let mut world = World::new();
+    let flow = world.start_flow(1, plain_flow());
+    world.append(flow, vec![run(1), ran(1, "x")]);
+    let signal_index = world.row(flow).journal_len;
+    world.apply(signal(flow, SignalId::Index(17)));
+    world.apply(appended(flow, 1, 1, 1, vec![suspend(&[], &[1, 17])]));
+    assert_eq!(world.row(flow).handled_len, signal_index);
+
+    world.apply(appended(flow, 1, 2, signal_index + 1, vec![suspend(&[], &[1, 18])]));
+    assert_eq!(world.row(flow).handled_len, signal_index + 1);
+}

@@ -61,6 +61,7 @@ fn start(unique: u128, version: Option<&str>, form: Form) -> StartAttempt {
         stored: None,
         last_failure: None,
         retries: None,
+        handled_len: 0,
         partition: PartitionId(0),
         object: target.object(),
         work: Work {
