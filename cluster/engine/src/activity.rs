@@ -101,6 +101,7 @@ struct RecentState {
     sampler: Sampler,
     last_failure: String,
     last_failure_at: u64,
+    last_refusal: String,
 }
 
 /// The last 5 minutes of one handler, as sent between nodes. Older builds use tag 5 for the latency of HTTP requests.
@@ -129,6 +130,9 @@ pub(crate) struct HandlerActivity {
     pub(crate) faulted: Vec<u32>,
     #[prost(uint32, repeated, tag = "10")]
     pub(crate) failed_attempts: Vec<u32>,
+    /// The start of the message of a recent failure that was no fault.
+    #[prost(string, tag = "11")]
+    pub(crate) last_refusal: String,
 }
 
 /// A node's share of a [`SlotRange`].
@@ -255,6 +259,7 @@ impl Activity {
                 let mut state = lock(&recent.state);
                 state.last_failure = String::new();
                 state.last_failure_at = 0;
+                state.last_refusal = String::new();
             }
         }
         lock(&self.requests).values().for_each(|requests| requests.forget_reasons());
@@ -285,6 +290,7 @@ impl Activity {
                 latencies: SlotCounts::sum(&slots).latencies.by_class(),
                 last_failure: state.last_failure.clone(),
                 last_failure_at: state.last_failure_at,
+                last_refusal: state.last_refusal.clone(),
             })
         });
         reports.collect()
@@ -381,11 +387,15 @@ impl Recent {
             self.record_duration(slot, latency);
         }
         if let Some(OutcomeKind::Failure(failure)) = &outcome.kind
-            && outcome.is_fault()
+            && !outcome.is_cancellation()
         {
-            failure.message[..failure.message.floor_char_boundary(FAILURE_BYTES_MAX)]
-                .clone_into(&mut state.last_failure);
-            state.last_failure_at = clock::wall().0;
+            let message = &failure.message[..failure.message.floor_char_boundary(FAILURE_BYTES_MAX)];
+            if outcome.is_fault() {
+                message.clone_into(&mut state.last_failure);
+                state.last_failure_at = clock::wall().0;
+            } else {
+                message.clone_into(&mut state.last_refusal);
+            }
         }
         is_recordable && self.calls.is_on() && state.sampler.admits(outcome.is_failure(), now)
     }
@@ -409,6 +419,9 @@ impl HandlerActivity {
         sum(&mut self.ended, &other.ended);
         sum(&mut self.failed, &other.failed);
         sum(&mut self.latencies, &other.latencies);
+        if self.last_refusal.is_empty() {
+            self.last_refusal.clone_from(&other.last_refusal);
+        }
         if other.last_failure_at > self.last_failure_at {
             self.last_failure.clone_from(&other.last_failure);
             self.last_failure_at = other.last_failure_at;

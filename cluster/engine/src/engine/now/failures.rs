@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use abide_api::input::quote;
-use abide_api::{ProblemKind, ProblemRow, Severity, Time};
+use abide_api::{Activity, ProblemKind, ProblemRow, Severity, Time};
 use abide_inspect::Fault;
 use abide_model::id::{Millis, NodeId};
 
@@ -17,6 +17,8 @@ const CALLS_MIN: u64 = 20;
 const FAILURES_MIN: u64 = 5;
 const WARNING_PERCENT: u64 = 20;
 const BAD_PERCENT: u64 = 50;
+/// Refusals are never a problem, but this share of them is worth a note.
+const REFUSED_PERCENT: u64 = 50;
 /// Characters shown of a failure message.
 const MESSAGE_MAX: usize = 200;
 
@@ -29,11 +31,16 @@ struct FailureRate {
 }
 
 impl FailureRate {
-    /// Returns the recent failure rate if it is high.
+    /// Returns the recent rate of faults if it is high.
     fn if_high(report: &HandlerActivity) -> Option<Self> {
         let activity = report.clone().document();
+        Self::above(WARNING_PERCENT, &activity, &activity.faults)
+    }
+
+    /// Returns the recent rate of `failures`, which are counted by slot, if it reaches `percent`.
+    fn above(percent: u64, activity: &Activity, failures: &[u32]) -> Option<Self> {
         let mut rate = Self::default();
-        for (slot, (ended, failed)) in (0..).zip(activity.ended.iter().zip(&activity.faults).rev()) {
+        for (slot, (ended, failed)) in (0..).zip(activity.ended.iter().zip(failures).rev()) {
             let age_ms = slot * activity.slot_ms;
             if age_ms > WINDOW_MS_MIN && rate.ended >= CALLS_MIN {
                 break;
@@ -44,7 +51,7 @@ impl FailureRate {
                 rate.age_ms = age_ms;
             }
         }
-        (rate.failed >= FAILURES_MIN && rate.reaches(WARNING_PERCENT)).then_some(rate)
+        (rate.failed >= FAILURES_MIN && rate.reaches(percent)).then_some(rate)
     }
 
     fn reaches(self, percent: u64) -> bool {
@@ -66,18 +73,26 @@ pub(super) fn rates(reports: &[(NodeId, HandlerActivity)], now: Time) -> Vec<Pro
         let on_nodes =
             nodes.iter().filter_map(|(node, report)| Some((FailureRate::if_high(report)?, format!(" on {node}"))));
         let everywhere = FailureRate::if_high(&total).map(|rate| (rate, String::new()));
-        let (rate, place) = everywhere.or_else(|| on_nodes.max_by_key(|(rate, _)| rate.failed))?;
+        let faults = everywhere.or_else(|| on_nodes.max_by_key(|(rate, _)| rate.failed));
+        let (rate, severity, ending, message) = if let Some((rate, place)) = faults {
+            let severity = if rate.reaches(BAD_PERCENT) { Severity::Bad } else { Severity::Warning };
+            (rate, severity, format!("{place} failed"), &total.last_failure)
+        } else {
+            let activity = total.clone().document();
+            let rate = FailureRate::above(REFUSED_PERCENT, &activity, &activity.failed)?;
+            (rate, Severity::Note, " were refused by the handler".to_owned(), &total.last_refusal)
+        };
         // Older builds report no message.
-        let latest = match total.last_failure.as_str() {
+        let latest = match message.as_str() {
             "" => String::new(),
             message => format!(", the latest with “{}”", shortened(message)),
         };
         let filter = format!("result=failure service={service} handler={handler}");
         Some(ProblemRow {
             kind: ProblemKind::FailureRate,
-            severity: if rate.reaches(BAD_PERCENT) { Severity::Bad } else { Severity::Warning },
+            severity,
             name: format!("{service}/{handler}"),
-            cause: format!("{} of the last {} calls{place} failed{latest}", rate.failed, rate.ended),
+            cause: format!("{} of the last {} calls{ending}{latest}", rate.failed, rate.ended),
             count: rate.failed,
             since: Some(Time(Millis(now.0.0.saturating_sub(rate.age_ms)))),
             action: Some(command("list", &filter)),
@@ -131,6 +146,7 @@ pub(super) fn name_handlers(rows: &mut [ProblemRow], reports: &[UnfinishedReport
         }
         if let [only] = handlers[..] {
             row.handler = Some(only.to_owned());
+            row.action = row.action.take().map(|action| format!("{action} --handler {}", quote(only)));
         }
     }
 }
@@ -187,6 +203,20 @@ mod tests {
         let local = cause(&[&[(0, 9_000, 0)], &[(0, 30, 30)]]);
         assert_eq!(local, Some((Severity::Bad, "30 of the last 30 calls on n2 failed".into())));
         assert_eq!((cause(&[&[(0, 4, 4)]]), cause(&[&[(0, 100, 19)]])), (None, None));
+    }
+
+    #[test]
+    fn refusals_are_at_most_a_note() {
+        let severity = |failed| {
+            let report = HandlerActivity {
+                ended: vec![100],
+                failed: vec![failed],
+                faulted: vec![0],
+                ..HandlerActivity::default()
+            };
+            rates(&[(NodeId(1), report)], Time::default()).pop().map(|row| row.severity)
+        };
+        assert_eq!([severity(30), severity(100)], [None, Some(Severity::Note)]);
     }
 
     #[test]
