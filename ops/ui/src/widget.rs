@@ -6,6 +6,7 @@ pub(crate) mod holds;
 pub(crate) mod icon;
 pub(crate) mod millis;
 pub(crate) mod rollout;
+pub(crate) mod signals;
 pub(crate) mod transaction;
 pub(crate) mod value;
 

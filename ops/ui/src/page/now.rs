@@ -1,15 +1,16 @@
-//! The overview: four numbers, the problems with their causes, and the activity of handlers.
+//! The overview: five numbers, the problems with their causes, and the activity of handlers.
 
 pub(super) mod activity;
 mod problems;
 mod welcome;
 
-use abide_api::{Cluster, History, NodeState, Now, Status, TroubleKind};
+use abide_api::{Backlog, Cluster, History, NodeState, Now, Status, TroubleKind};
 use maud::{Markup, html};
 
 use super::PageContent;
 use crate::address::Address;
 use crate::visit::Visit;
+use crate::widget::signals::{self, AverageRate};
 use crate::widget::{self, chart, icon};
 use crate::{filter, text};
 
@@ -51,24 +52,47 @@ pub(super) fn cluster_line(cluster: &Cluster) -> Markup {
     }
 }
 
-/// Returns the completed calls and the length in ms of the slots that all nodes have recorded.
-fn covered(history: &History) -> (u64, u64) {
-    let since = Some(history.complete_since).filter(|since| *since < history.until).unwrap_or(history.from);
-    let skipped = text::ms_between(history.from, since) / history.slot_ms.max(1);
-    let ended = history.all.slots.iter().skip(skipped as usize).map(|slot| slot.ended).sum();
-    (ended, text::ms_between(history.from, history.until).saturating_sub(skipped * history.slot_ms).max(1))
-}
-
 /// Postponed transactions share the status of failing invocations, but they cause no trouble.
 fn are_retries_postponements(now: &Now) -> bool {
     let has_retries = now.counts().get(&Status::BackingOff).is_some_and(|count| *count > 0);
     let has_failures =
         now.troubles.iter().any(|trouble| matches!(trouble.kind, TroubleKind::Failing | TroubleKind::Version));
-    has_retries && !has_failures && now.problems_omitted == 0
+    has_retries && !has_failures && keep_failing(now) == 0 && now.problems_omitted == 0
+}
+
+fn keep_failing(now: &Now) -> u64 {
+    now.handlers.iter().map(|handler| handler.failing).sum()
+}
+
+/// Returns the sum of the backlogs of all handlers, if any has one.
+fn total_backlog(now: &Now) -> Option<Backlog> {
+    now.handlers.iter().filter_map(|handler| handler.backlog).reduce(|sum, next| Backlog {
+        key: sum.key + next.key,
+        slot: sum.slot + next.slot,
+        permit: sum.permit + next.permit,
+        since: sum.since.min(next.since),
+    })
+}
+
+fn backlog_tile(now: &Now) -> Markup {
+    let backlog = total_backlog(now);
+    let total = backlog.unwrap_or_default();
+    html! {
+        a href=(signals::backlog_list("", &total)) {
+            span { (icon::LIST) "Backlog" }
+            strong { @if !now.silent.is_empty() { "≥ " } (text::number(total.total())) }
+            small { @if backlog.is_some() { "Oldest from " (text::ago(total.since)) } @else { "For a key, slot or permit" } }
+        }
+    }
 }
 
 fn numbers(now: &Now, history: Option<&History>) -> Markup {
     let counts = now.counts();
+    let about_failing = match keep_failing(now) {
+        0 => "Retried automatically".to_owned(),
+        1 => "1 keeps failing".to_owned(),
+        count => format!("{} keep failing", text::number(count)),
+    };
     let tile = |icon: icon::Icon, label: &str, tone: &str, statuses: &[Status], about: &str| {
         let count: u64 = statuses.iter().filter_map(|status| counts.get(status)).sum();
         html! {
@@ -84,16 +108,17 @@ fn numbers(now: &Now, history: Option<&History>) -> Markup {
             @if are_retries_postponements(now) {
                 (tile(icon::RETRY, "Retrying", "", &[Status::BackingOff], "Transactions that wait"))
             } @else {
-                (tile(icon::RETRY, "Failing", "warn", &[Status::BackingOff], "Retried automatically"))
+                (tile(icon::RETRY, "Failing", "warn", &[Status::BackingOff], &about_failing))
             }
             (tile(icon::PAUSE, "Paused", "bad", &[Status::Paused], "Until you resume them"))
-            (tile(icon::CLOCK, "Waiting", "", WAITING, "For a key, a time or an event"))
+            (tile(icon::CLOCK, "Waiting", "", WAITING, "For a key, time or event"))
+            (backlog_tile(now))
             a href=(Address::list("status=completed")) {
                 span { (icon::PULSE) "Rate" }
                 @if let Some(history) = history {
-                    @let (ended, ms) = covered(history);
-                    strong { (text::decimal(ended as f64 * 1e3 / ms as f64)) span { "/s" } }
-                    small { "Average over " (text::span(ms)) }
+                    @let rate = AverageRate::new(history, &history.all);
+                    strong { (text::decimal(rate.per_second)) span { "/s" } }
+                    small { "Average over " (text::span(rate.over_ms)) }
                     (chart::sparkline(&history.all))
                 } @else { strong { "?" } }
             }

@@ -1,16 +1,15 @@
 //! The page of a service. The parameter `handler` narrows its charts and calls to one handler.
 
-use abide_api::{Handler, Limits, RetryPolicy, Series, Service};
+use abide_api::{Handler, History, Limits, Now, RetryPolicy, Series, Service};
 use maud::{Markup, html};
 
-use super::now::activity;
 use super::{PageContent, feeds, indexes, invocations};
 use crate::act::call;
 use crate::address::Address;
 use crate::api::ApiError;
 use crate::visit::Visit;
 use crate::widget::holds::PageHolds;
-use crate::widget::{self, chart};
+use crate::widget::{self, chart, signals};
 use crate::{filter, text};
 
 const RECENT_MAX: usize = 10;
@@ -30,8 +29,9 @@ pub(super) async fn page(visit: &Visit, name: &str) -> Result<PageContent, ApiEr
     let holds = PageHolds::fetch(visit, &service.name, None).await;
     let series =
         |name: &str| Some(&history.as_ref().ok()?.handlers.iter().find(|handler| handler.handler == name)?.series);
-    let columns: Vec<_> = [("Handler", "")].into_iter().chain(activity::COLUMNS).chain([("", "w-m")]).collect();
-    let rows = service.handlers.iter().map(|handler| row(visit, name, handler, series(&handler.name), &holds));
+    let columns: Vec<_> = [("Handler", "")].into_iter().chain(signals::COLUMNS).chain([("", "w-m")]).collect();
+    let now = visit.now().await.ok();
+    let rows = service.handlers.iter().map(|handler| row(visit, name, handler, history.as_ref().ok(), now, &holds));
     let actions = html! {
         @if service.kind.is_keyed() { a class="button" href=(Address::objects(name)) { "Show objects" } }
         (holds.switch(None))
@@ -62,7 +62,17 @@ pub(super) async fn page(visit: &Visit, name: &str) -> Result<PageContent, ApiEr
     Ok(PageContent::new(name, body))
 }
 
-fn row(visit: &Visit, service: &str, handler: &Handler, series: Option<&Series>, holds: &PageHolds<'_>) -> Markup {
+fn row(
+    visit: &Visit,
+    service: &str,
+    handler: &Handler,
+    history: Option<&History>,
+    now: Option<&Now>,
+    holds: &PageHolds<'_>,
+) -> Markup {
+    let mut current = now.iter().flat_map(|now| &now.handlers);
+    let backlog =
+        current.find(|it| it.service == service && it.handler == handler.name).and_then(|it| it.backlog.as_ref());
     html! {
         tr {
             td class="title wide" {
@@ -73,7 +83,7 @@ fn row(visit: &Visit, service: &str, handler: &Handler, series: Option<&Series>,
                 @for limit in limits(&handler.limits) { " " span class="tag" { (limit) } }
                 @if let Some(about) = &handler.documentation { small { (text::prose(about)) } }
             }
-            (activity::cells(&filter::handler(service, &handler.name), series))
+            (signals::cells(service, &handler.name, history, backlog))
             td class="end" { div class="actions" {
                 (call::action(visit, service, &handler.name).opens("Call"))
                 (widget::more(holds.switch(Some(&handler.name))))

@@ -1,10 +1,11 @@
-//! Charts of rates, errors and latency. They are SVG, because the content security policy forbids inline styles.
+//! Charts of rates, errors and durations. They are SVG, because the content security policy forbids inline styles.
 
 use std::fmt::Write as _;
 
 use abide_api::{History, Millis, Series, Throughput, Time};
 use maud::{Markup, html};
 
+use super::signals;
 use crate::address::Address;
 use crate::api::ApiError;
 use crate::text;
@@ -40,23 +41,6 @@ pub(crate) fn range_picker(here: &Address) -> Markup {
 /// Renders the three charts of a series, and names the gaps in its data.
 pub(crate) fn charts(history: &History, series: &Series) -> Markup {
     let Series { total, slots } = series;
-    let rates = |count: fn(&Throughput) -> u64, none: &str| {
-        if count(total) == 0 {
-            return blank(none);
-        }
-        let rates: Vec<_> =
-            (0..).zip(slots).map(|(index, slot)| count(slot) as f64 / seconds(history, index)).collect();
-        let top = ceiling(rates.iter().copied());
-        let label = |rate| format!("{}/s", text::decimal(rate));
-        let readings =
-            slots.iter().zip(&rates).map(|(slot, rate)| format!("{} · {}", text::number(count(slot)), label(*rate)));
-        plot(
-            history,
-            [top, top / 2.0, 0.0].map(label),
-            readings.collect(),
-            &html! { path class="bars" d=(bars(&rates, top)) {} },
-        )
-    };
     let latency = |ms: Option<f64>| ms.map_or_else(|| "–".to_owned(), text::latency);
     let axis = LatencyAxis::new(slots);
     let lines = html! {
@@ -66,16 +50,10 @@ pub(crate) fn charts(history: &History, series: &Series) -> Markup {
     let readings = slots.iter().map(|slot| format!("p50 {} · p99 {}", latency(slot.p50_ms), latency(slot.p99_ms)));
     html! {
         div class="charts" {
-            figure { figcaption { "Completed" p { strong { (text::number(total.ended)) } } } (rates(|slot| slot.ended, "No calls in this range")) }
-            figure class="failures" {
-                figcaption { "Failed" p {
-                    strong { (text::number(total.failed)) }
-                    @if total.failed > 0 { (text::decimal(total.failed as f64 * 100.0 / total.ended.max(1) as f64)) "%" }
-                } }
-                (rates(|slot| slot.failed, "No failures in this range"))
-            }
+            (rate_chart(history, series))
+            (error_chart(history, series))
             figure {
-                figcaption { "Latency" @if axis.decades.is_some() { ", logarithmic" } p {
+                figcaption { "Duration" @if axis.decades.is_some() { ", logarithmic" } p {
                     strong { (latency(total.p50_ms)) } span class="key p50" { "p50" }
                     strong { (latency(total.p99_ms)) } span class="key p99" { "p99" }
                 } }
@@ -88,6 +66,63 @@ pub(crate) fn charts(history: &History, series: &Series) -> Markup {
             p class="caption key incomplete" { "History before " (text::moment(history.complete_since)) " is incomplete, because a node started then." }
         }
     }
+}
+
+fn rate_chart(history: &History, series: &Series) -> Markup {
+    let rates = rates(history, series, |slot| slot.ended);
+    let top = ceiling(rates.iter().copied());
+    let readings = series.slots.iter().zip(&rates);
+    let readings = readings.map(|(slot, rate)| format!("{} · {}", text::number(slot.ended), per_second(*rate)));
+    let marks = html! { path class="bars" d=(bars(&rates, top)) {} };
+
+    html! {
+        figure {
+            figcaption { "Rate" p { strong { (text::number(series.total.ended)) } "ended" } }
+            @if series.total.ended == 0 { (blank("No calls in this range")) }
+            @else { (plot(history, rate_ticks(top), readings.collect(), &marks)) }
+        }
+    }
+}
+
+/// Draws faults as bars. Failed attempts are a line, because an invocation that keeps failing never ends with a fault.
+fn error_chart(history: &History, series: &Series) -> Markup {
+    let total = &series.total;
+    let faults = rates(history, series, |slot| slot.faults);
+    let attempts = rates(history, series, |slot| slot.failed_attempts);
+    let top = ceiling(faults.iter().chain(&attempts).copied());
+
+    let readings = series.slots.iter().map(|slot| {
+        format!("{} · {}", text::count(slot.faults, "fault"), text::count(slot.failed_attempts, "failed attempt"))
+    });
+    let marks = html! {
+        path class="bars" d=(bars(&faults, top)) {}
+        path class="line attempts" d=(line(attempts.iter().map(|rate| (*rate > 0.0).then_some(rate / top)))) {}
+    };
+
+    html! {
+        figure class="failures" {
+            figcaption { "Errors" p {
+                strong { (text::number(total.faults)) } (if total.faults == 1 { "fault" } else { "faults" })
+                @if total.faults > 0 { " · " (signals::fault_share(total)) }
+                @if total.failed_attempts > 0 { span class="key attempts" { (text::count(total.failed_attempts, "failed attempt")) } }
+            } }
+            @if total.faults == 0 && total.failed_attempts == 0 { (blank("No call ended with a fault in this range")) }
+            @else { (plot(history, rate_ticks(top), readings.collect(), &marks)) }
+        }
+    }
+}
+
+/// Returns the rate per second of `count` in each slot.
+fn rates(history: &History, series: &Series, count: fn(&Throughput) -> u64) -> Vec<f64> {
+    (0..).zip(&series.slots).map(|(index, slot)| count(slot) as f64 / seconds(history, index)).collect()
+}
+
+fn per_second(rate: f64) -> String {
+    format!("{}/s", text::decimal(rate))
+}
+
+fn rate_ticks(top: f64) -> [String; 3] {
+    [top, top / 2.0, 0.0].map(per_second)
 }
 
 /// The vertical axis of the latency chart. It is logarithmic if slow flows would otherwise flatten the median.
@@ -149,13 +184,13 @@ fn plot(history: &History, labels: [String; 3], readings: Vec<String>, marks: &M
 }
 
 pub(crate) fn sparkline(series: &Series) -> Markup {
-    let (ended, failed): (Vec<_>, Vec<_>) =
-        series.slots.iter().map(|slot| (slot.ended as f64, slot.failed as f64)).unzip();
+    let (ended, faults): (Vec<_>, Vec<_>) =
+        series.slots.iter().map(|slot| (slot.ended as f64, slot.faults as f64)).unzip();
     let top = ended.iter().copied().fold(1.0, f64::max);
     html! {
         svg class="spark" viewBox={ "0 0 " (ended.len() * SLOT) " " (HEIGHT) } preserveAspectRatio="none" aria-hidden="true" {
             path class="bars" d=(bars(&ended, top)) {}
-            path class="bars failures" d=(bars(&failed, top)) {}
+            path class="bars failures" d=(bars(&faults, top)) {}
         }
     }
 }

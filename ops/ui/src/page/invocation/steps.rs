@@ -197,13 +197,14 @@ fn step(command: &JournalEntry, results: &HashMap<u32, &JournalEntry>, may_be_op
         _ => "",
     };
     let summary = command.summary.as_deref().unwrap_or_default();
+    let gap = if name.is_empty() || summary.is_empty() { "" } else { " " };
     let label = html! {
         span class="verb" { (verb) } " "
         @match callee.as_ref().or(command.invocation_id.as_ref()) {
             Some(id) => { a href=(Address::invocation(id)) { (text::name(name)) } }
             None => { (name) }
         }
-        (text::prose(summary))
+        (gap) (text::prose(summary))
         @if let Some(at) = command.wake_up_at.filter(|_| end == StepEnd::Open) { " until " (text::moment(at)) }
         @if let Some(at) = command.invoke_at { " for " (text::moment(at)) }
     };
@@ -228,7 +229,7 @@ fn step(command: &JournalEntry, results: &HashMap<u32, &JournalEntry>, may_be_op
     Step {
         depth,
         index: (depth == 0).then_some(command.index),
-        title: format!("{verb} {name}{summary}"),
+        title: format!("{verb} {name}{gap}{summary}"),
         label,
         detail,
         values,

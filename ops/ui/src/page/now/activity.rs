@@ -1,4 +1,4 @@
-//! The table of handlers with their recent calls and unfinished invocations.
+//! The table of handlers with their four signals and their unfinished invocations.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,23 +9,22 @@ use maud::{Markup, html};
 use crate::address::Address;
 use crate::page::PER_PAGE;
 use crate::visit::Visit;
-use crate::widget::{self, chart};
+use crate::widget::{self, signals};
 use crate::{filter, text};
 
-/// The columns of [`cells`].
-pub(in crate::page) const COLUMNS: [(&str, &str); 5] = [
-    ("Trend", "w-m trend"),
-    ("Completed", "w-s number"),
-    ("Failed", "w-xs number"),
-    ("p50", "w-xs number"),
-    ("p99", "w-xs number"),
+/// The groups of unfinished invocations.
+const UNFINISHED: [StatusGroup; 4] = [
+    StatusGroup { word: "running", tone: None, statuses: &[Status::Running] },
+    StatusGroup { word: "waiting", tone: None, statuses: super::WAITING },
+    StatusGroup { word: "failing", tone: Some("warn"), statuses: &[Status::BackingOff] },
+    StatusGroup { word: "paused", tone: Some("bad"), statuses: &[Status::Paused] },
 ];
-const UNFINISHED: [(&str, &[Status]); 4] = [
-    ("Running", &[Status::Running]),
-    ("Waiting", super::WAITING),
-    ("Failing", &[Status::BackingOff]),
-    ("Paused", &[Status::Paused]),
-];
+
+struct StatusGroup {
+    word: &'static str,
+    tone: Option<&'static str>,
+    statuses: &'static [Status],
+}
 
 #[derive(Default)]
 struct HandlerRow<'a> {
@@ -53,21 +52,16 @@ pub(super) fn card(visit: &Visit, now: Option<&Now>, history: &History) -> Marku
     rows.sort_by_key(|(_, row)| Reverse(row.count(&Status::ALL) + row.series.map_or(0, |series| series.total.ended)));
     rows.truncate(PER_PAGE);
     rows.sort_by_key(|(name, _)| *name);
-    let used: Vec<_> =
-        UNFINISHED.iter().filter(|(_, statuses)| rows.iter().any(|(_, row)| row.count(statuses) > 0)).collect();
-    let columns: Vec<_> = [("Handler", "")]
-        .into_iter()
-        .chain(COLUMNS)
-        .chain(used.iter().map(|(title, _)| (*title, "w-xs number")))
-        .collect();
+    let columns: Vec<_> =
+        [("Handler", "")].into_iter().chain(signals::COLUMNS).chain([("Unfinished", "w-m number")]).collect();
     let lines = rows.iter().map(|((service, handler), row)| {
         let page = Address::service(service).with("handler", handler).with("range", visit.here.get("range")).with("until", visit.here.get("until"));
-        let filter = filter::handler(service, handler);
+        let backlog = row.now.and_then(|now| now.backlog.as_ref());
         html! {
             tr {
                 td class="title wide" { (widget::row_link(&page, &format!("{service}/{handler}"))) }
-                (cells(&filter, row.series))
-                @for (title, statuses) in &used { (count_cell(title, row.count(statuses), &filter::with_statuses(&filter, statuses))) }
+                (signals::cells(service, handler, Some(history), backlog))
+                td class="number lines" data-label="Unfinished" { (unfinished(&filter::handler(service, handler), row)) }
             }
         }
     });
@@ -80,19 +74,12 @@ pub(super) fn card(visit: &Visit, now: Option<&Now>, history: &History) -> Marku
     html! { @if total > 0 { (widget::card("Handlers", "", body)) } }
 }
 
-/// Renders the recent calls of the handler that `filter` selects.
-pub(in crate::page) fn cells(filter: &str, series: Option<&Series>) -> Markup {
-    let total = series.map(|series| series.total).unwrap_or_default();
+fn unfinished(filter: &str, row: &HandlerRow<'_>) -> Markup {
     html! {
-        td class="trend" { @if let Some(series) = series { (chart::sparkline(series)) } }
-        (count_cell("Completed", total.ended, &filter::with(filter, "status", "completed")))
-        (count_cell("Failed", total.failed, &filter::with(filter, "status", "failed")))
-        @for (label, ms) in [("p50", total.p50_ms), ("p99", total.p99_ms)] {
-            td class="number" data-label=(label) { @if let Some(ms) = ms { (text::latency(ms)) } }
+        @for group in &UNFINISHED {
+            @let count = row.count(group.statuses);
+            @let list = Address::list(&filter::with_statuses(filter, group.statuses));
+            @if count > 0 { div { a class=[group.tone] href=(list) { (text::number(count)) " " (group.word) } } }
         }
     }
-}
-
-fn count_cell(label: &str, count: u64, filter: &str) -> Markup {
-    html! { td class="number" data-label=(label) { @if count > 0 { a href=(Address::list(filter)) { (text::number(count)) } } } }
 }

@@ -67,6 +67,8 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
         ProblemKind::DeadLetters => "Dead letters",
         ProblemKind::Mailbox => "Long queue",
         ProblemKind::Held => "Blocked",
+        ProblemKind::Backlog => "Backlog",
+        ProblemKind::Rejected => "Rejected",
         ProblemKind::Unknown => "Problem",
     };
     html! {
@@ -75,7 +77,7 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
             td title={ "Manual: " (problem.kind.manual_page()) } { (widget::badge(tone(problem.severity), kind)) }
             td class="wide" { (explanation(problem)) }
             td {
-                @if let Some(unit) = problem.kind.unit() { (text::count(problem.count, unit)) }
+                @if let Some(unit) = problem.counted_unit() { (text::count(problem.count, unit)) }
                 @if problem.waiting > 0 { small { (text::count(problem.waiting, "call")) " waiting" } }
             }
             td class="hint" { @if let Some(since) = problem.since { (text::ago(since)) } }
@@ -132,7 +134,7 @@ fn has_advice(kind: ProblemKind) -> bool {
     use ProblemKind::{Cluster, Duplicates, Index, Projection, StaleSchedule, StateWithoutCode, WorkWithoutCode};
     matches!(kind, Cluster | Duplicates | Index | Projection | StateWithoutCode | WorkWithoutCode | StaleSchedule)
         || matches!(kind, ProblemKind::Hold | ProblemKind::SlowCall | ProblemKind::Silent | ProblemKind::ChangedValue)
-        || kind == ProblemKind::CutOff
+        || matches!(kind, ProblemKind::CutOff | ProblemKind::Rejected)
 }
 
 fn destination(problem: &ProblemRow) -> Address {
@@ -144,6 +146,7 @@ fn destination(problem: &ProblemRow) -> Address {
         }
         (ProblemKind::Projection | ProblemKind::ChangedValue, _) => Address::service(&problem.name),
         (ProblemKind::CutOff, _) => Address::service(problem.service.as_deref().unwrap_or_default()),
+        (ProblemKind::Rejected, _) => rejecting_handler(problem),
         (ProblemKind::StateWithoutCode | ProblemKind::Subscription, _) => Address::new("/ui/services"),
         (ProblemKind::DeadLetters, _) => {
             Address::new("/ui/deadletters").with("service", problem.service.as_deref().unwrap_or_default())
@@ -151,6 +154,15 @@ fn destination(problem: &ProblemRow) -> Address {
         (ProblemKind::Deadlock, Some(first)) => Address::invocation(&first.invocation_id),
         (_, Some(only)) if problem.count == 1 => Address::invocation(&only.invocation_id),
         _ => Address::list(problem.filter.as_deref().unwrap_or_default()),
+    }
+}
+
+/// A rejected request leaves no invocation, so its row leads to the handler.
+fn rejecting_handler(problem: &ProblemRow) -> Address {
+    match problem.service.as_deref() {
+        // These names stand for the platform's own routes and for handlers without code. They have no page.
+        None | Some("restate" | "unknown") => Address::new("/ui/services"),
+        Some(service) => Address::service(service).with("handler", problem.handler.as_deref().unwrap_or_default()),
     }
 }
 
