@@ -113,7 +113,7 @@ struct Global {
 
 #[derive(Subcommand)]
 enum CliCommand {
-    /// Show health, version and unfinished invocations.
+    /// Show health, problems, and the rate, errors, duration and backlog of handlers.
     Status,
     /// Manage nodes, partitions and leaders.
     #[command(subcommand)]

@@ -1,4 +1,6 @@
-//! `abide status`: health, version, invocation counts and problems that need an operator.
+//! `abide status`: health, version, invocation counts, the signals of handlers, and problems that need an operator.
+
+mod handlers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -122,6 +124,9 @@ fn render(report: &StatusReport, style: &Style) -> String {
         (rollout_label.unwrap_or_default(), rollout.as_deref().map(clean)),
     ];
     out += &table::facts(13, facts);
+    if let Some(now) = now {
+        out += &handlers::render(now, style);
+    }
     match now {
         Some(now) if !now.problems.is_empty() => out.push_str(&problems(now, style)),
         Some(now) if report.healthy => out.push_str(&troubles(now, style)),
@@ -177,7 +182,7 @@ fn render_problem(row: &ProblemRow, now: &Now, style: &Style) -> String {
     // The causes of cluster problems state their own durations.
     let since = row.since.filter(|_| row.kind != ProblemKind::Cluster);
     let details = [
-        only.map(|link| link.invocation_id.clone()).or_else(|| row.kind.unit().map(|unit| count(row.count, unit))),
+        only.map(|link| link.invocation_id.clone()).or_else(|| row.counted_unit().map(|unit| count(row.count, unit))),
         (row.waiting > 0).then(|| format!("{} waiting", count(row.waiting, "call"))),
         since.map(|since| format!("for {}", span(Duration::from_millis(now.at.0.0.saturating_sub(since.0.0))))),
         row.action.clone(),
