@@ -115,6 +115,8 @@ struct LocalReplica {
     deposed: Option<u64>,
     /// The start of the last leadership transfer that the disk caused.
     handover_at: Option<Instant>,
+    /// The term for which a leader last asked this replica to succeed it.
+    offered_term: Option<u64>,
     /// The ticks that the write in flight has lasted.
     stalled_ticks: u32,
 }

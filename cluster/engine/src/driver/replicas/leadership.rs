@@ -56,6 +56,9 @@ impl Replicas {
         if let Some(local) = self.open.get_mut(&id) {
             // An earlier leader's clock may have been ahead, and the timers in the log are based on it.
             clock::raise(local.partition.log_time());
+            if local.offered_term != Some(term) && !local.partition.is_alone() {
+                self.metrics.failed_over(id);
+            }
             local.leads_since = Some(Instant::now());
             local.deposed = None;
             local.handover_at = None;
@@ -67,6 +70,15 @@ impl Replicas {
         self.cluster.leads(id, term, Some(self.settings.node));
         // Join a cut that began while the partition had no leader.
         self.handle(id, Input::Cut { number: self.cluster.cut() })
+    }
+
+    /// Remembers a leader's request to succeed it, because the election that follows is no failover.
+    pub(crate) fn note_transfer(&mut self, id: PartitionId, message: &Message) {
+        if message.kind() == Kind::TimeoutNow
+            && let Some(local) = self.open.get_mut(&id)
+        {
+            local.offered_term = message.term.checked_add(1);
+        }
     }
 
     /// Records that the replica follows `leader`. Returns whether it led until now.

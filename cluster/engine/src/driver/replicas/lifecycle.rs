@@ -118,6 +118,7 @@ impl Replicas {
             condemned: false,
             deposed: None,
             handover_at: None,
+            offered_term: None,
             stalled_ticks: 0,
         };
         let replaced = self.open.insert(id, local);
