@@ -554,6 +554,10 @@ pub(crate) struct Activities {
     pub(crate) changed_values: Vec<ChangedValueReport>,
     #[prost(message, repeated, tag = "5")]
     pub(crate) interruptions: Vec<abide_host::containment::InterruptionReport>,
+    #[prost(message, repeated, tag = "6")]
+    pub(crate) unfinished: Vec<crate::activity::UnfinishedReport>,
+    #[prost(message, repeated, tag = "7")]
+    pub(crate) requests: Vec<crate::activity::RequestReport>,
 }
 
 /// See [`abide_sdk::__private::ChangedValue`].
