@@ -3,6 +3,7 @@
 
 use abide_model::effect::Effect;
 use abide_model::id::{Millis, ScheduleId};
+use abide_model::level;
 use abide_model::limits::TIMERS_PER_COMMAND_MAX;
 use abide_model::protocol::Code;
 use abide_model::table::key::KeyWriter;
@@ -64,6 +65,10 @@ fn fire(txn: &mut Txn<'_>, timer: TimerKey) -> Result<(), ReadError> {
         // The status repeats the due time, so an outdated timer cannot start an invocation.
         TimerKind::Start if row.status == Some(Status::Scheduled(timer.due.0)) => {
             trace::end_delay(txn, id, &row);
+            // The age of a queue counts from this time, and a delay is no wait.
+            if txn.has_level(level::DELAY_END_TIMES) {
+                row.modified_at = row.modified_at.max(timer.due.0);
+            }
             let work = start::work(txn, id, &row)?;
             accept::admit(txn, id, &mut row, work)
         }

@@ -2,7 +2,7 @@ use abide_model::command::{Body, Form, Invoke, Next, Verb};
 use abide_model::id::Millis;
 use abide_model::limits::TIMERS_PER_COMMAND_MAX;
 use abide_model::protocol::Code;
-use abide_model::table::{Invocations, TimerKey, TimerKind};
+use abide_model::table::{Invocations, Listing, TimerKey, TimerKind};
 
 use crate::testing::*;
 
@@ -64,6 +64,15 @@ fn delayed_exclusive_invocation_queues_when_due() {
     let effects = world.at(2000).apply(fire());
     assert_eq!((enqueued(&effects), others(&effects)), (vec![id(1), id(2)], vec![start(id(2))]));
     assert_eq!(world.object().tail, 2);
+}
+
+#[test]
+fn delayed_invocation_waits_for_its_key_since_its_due_time() {
+    let mut world = World::new();
+    world.apply(invoked(Invoke { execute_at: 2000, ..invoke(1, turn_on("k")) }));
+    world.start_flow(2, flow_on("k"));
+    world.at(2500).apply(fire());
+    assert_eq!(Listing::of(id(1), &world.row(id(1))).at, Millis(2000));
 }
 
 #[test]
