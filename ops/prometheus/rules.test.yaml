@@ -284,7 +284,7 @@ tests:
       - {series: 'abide_pending_oldest_age_seconds{job="draining"}', values: 0+60x90}
       - {series: 'abide_invocations{job="draining", status="pending"}', values: 900-10x90}
     alert_rule_test:
-      - {alertname: AbideQueueGrowing, eval_time: 10m, exp_alerts: []}
+      - {alertname: AbideQueueGrowing, eval_time: 8m, exp_alerts: []}
       - alertname: AbideQueueGrowing
         eval_time: 11m
         exp_alerts:
@@ -400,7 +400,7 @@ tests:
       - {series: 'abide_invocations_completed_total{job="abide", service="Mail", handler="list", outcome="failure"}', values: 0+6x90}
       - {series: 'abide_invocations_completed_total{job="abide", service="Mail", handler="list", outcome="success"}', values: 0+60x90}
     alert_rule_test:
-      - {alertname: AbideHandlerFailing, eval_time: 10m, exp_alerts: []}
+      - {alertname: AbideHandlerFailing, eval_time: 5m, exp_alerts: []}
       - alertname: AbideHandlerFailing
         eval_time: 11m
         exp_alerts:
@@ -528,3 +528,157 @@ tests:
             exp_annotations:
               summary: "Code is still paused. Holds: 1."
               runbook: ops/manual/src/operate/alerts.md#abidecodepaused
+
+  # Faults count, and refusals do not. A single fault of an idle handler raises nothing.
+  - interval: 1m
+    input_series:
+      - {series: 'abide_invocations_completed_total{job="abide", instance="a", service="Mail", handler="send", outcome="success"}', values: 0+60x9 585+45x20}
+      - {series: 'abide_invocations_completed_total{job="abide", instance="a", service="Mail", handler="send", outcome="failure"}', values: 0x9 15+15x20}
+      - {series: 'abide_handler_faults_total{job="abide", instance="a", service="Mail", handler="send"}', values: 0x9 15+15x20}
+      - {series: 'abide_invocations_completed_total{job="abide", instance="a", service="Mail", handler="check", outcome="failure"}', values: 0+60x30}
+      - {series: 'abide_handler_faults_total{job="abide", instance="a", service="Mail", handler="check"}', values: 0x30}
+      - {series: 'abide_invocations_completed_total{job="abide", instance="a", service="Mail", handler="rare", outcome="failure"}', values: 0x13 1x16}
+      - {series: 'abide_handler_faults_total{job="abide", instance="a", service="Mail", handler="rare"}', values: 0x13 1x16}
+    alert_rule_test:
+      - {alertname: AbideHandlerFailing, eval_time: 18m, exp_alerts: []}
+      - alertname: AbideHandlerFailing
+        eval_time: 19m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, service: Mail, handler: send}
+            exp_annotations:
+              summary: "25% of the invocations of Mail/send fail."
+              runbook: ops/manual/src/operate/alerts.md#abidehandlerfailing
+
+  # A constant backlog fires, even if one scrape misses it. One that drains does not, and neither does a long but fast one.
+  - interval: 1m
+    input_series:
+      - {series: 'abide_build_info{job="abide", instance="a"}', values: 1x30}
+      - {series: 'abide_handler_faults_total{job="abide", instance="a", service="unknown", handler="unknown"}', values: 0x30}
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="encode", waits_for="slot"}', values: 50x6 0 50x22}
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="encode", waits_for="key"}', values: 0x30}
+      - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="a", service="Video", handler="encode"}', values: 0+60x6 0 480+60x22}
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="import", waits_for="permit"}', values: 900-10x30}
+      - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="a", service="Video", handler="import"}', values: 0+60x30}
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="view", waits_for="key"}', values: 900x30}
+      - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="a", service="Video", handler="view"}', values: 20x30}
+      - {series: 'abide_pending_oldest_age_seconds{job="abide", instance="a"}', values: 0+60x30}
+      - {series: 'abide_invocations{job="abide", status="pending"}', values: 0+10x30}
+    alert_rule_test:
+      - {alertname: AbideQueueGrowing, eval_time: 8m, exp_alerts: []}
+      - alertname: AbideQueueGrowing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, service: Video, handler: encode, waits_for: slot}
+            exp_annotations:
+              summary: "Invocations of Video/encode queue for a slot, and the oldest invocation has waited 15m 0s."
+              runbook: ops/manual/src/operate/alerts.md#abidequeuegrowing
+
+  # The gauges by handler replace those of the whole job. Retries that succeed raise nothing.
+  - interval: 1m
+    input_series:
+      - {series: 'abide_build_info{job="abide", instance="a"}', values: 1x30}
+      - {series: 'abide_handler_faults_total{job="abide", instance="a", service="unknown", handler="unknown"}', values: 0x30}
+      - {series: 'abide_handler_paused_invocations{job="abide", instance="a", service="Mail", handler="send"}', values: _x10 3x20}
+      - {series: 'abide_invocations{job="abide", status="paused"}', values: 0x9 3x20}
+      - {series: 'abide_handler_dead_letters{job="abide", instance="a", service="Mail", handler="send"}', values: _x10 2x20}
+      - {series: 'abide_handler_dead_letters{job="abide", instance="b", service="Mail", handler="send"}', values: _x10 2x20}
+      - {series: 'abide_dead_letters{job="abide", instance="a", partition="p0"}', values: 0x9 4x20}
+      - {series: 'abide_handler_failing_invocations{job="abide", instance="a", service="Mail", handler="send"}', values: _x10 7x20}
+      - {series: 'abide_handler_failing_invocations{job="abide", instance="a", service="Mail", handler="list"}', values: 0x11 1 0x18}
+      - {series: 'abide_invocations{job="abide", status="backing-off"}', values: 9x30}
+    alert_rule_test:
+      - {alertname: AbideInvocationsPaused, eval_time: 14m, exp_alerts: []}
+      - alertname: AbideInvocationsPaused
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, service: Mail, handler: send}
+            exp_annotations:
+              summary: "Paused invocations of Mail/send: 3."
+              runbook: ops/manual/src/operate/alerts.md#abideinvocationspaused
+      - {alertname: AbideDeadLetters, eval_time: 14m, exp_alerts: []}
+      - alertname: AbideDeadLetters
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, service: Mail, handler: send}
+            exp_annotations:
+              summary: "Dead letters of Mail/send: 4."
+              runbook: ops/manual/src/operate/alerts.md#abidedeadletters
+      - {alertname: AbideInvocationsRetrying, eval_time: 14m, exp_alerts: []}
+      - alertname: AbideInvocationsRetrying
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, service: Mail, handler: send}
+            exp_annotations:
+              summary: "Invocations of Mail/send keep failing and retrying."
+              runbook: ops/manual/src/operate/alerts.md#abideinvocationsretrying
+
+  # During an upgrade, the older node b has only the gauge of the whole job.
+  - interval: 1m
+    input_series:
+      - {series: 'abide_build_info{job="abide", instance="a"}', values: 1x30}
+      - {series: 'abide_handler_faults_total{job="abide", instance="a", service="unknown", handler="unknown"}', values: 0x30}
+      - {series: 'abide_build_info{job="abide", instance="b"}', values: 1x30}
+      - {series: 'abide_dead_letters{job="abide", instance="b", partition="p0"}', values: 0x9 2x20}
+    alert_rule_test:
+      - alertname: AbideDeadLetters
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide}
+            exp_annotations:
+              summary: "Dead letters: 2."
+              runbook: ops/manual/src/operate/alerts.md#abidedeadletters
+
+  # A limit that rejects half of the requests does its job.
+  - interval: 1m
+    input_series:
+      - {series: 'abide_ingress_requests_total{job="abide", instance="a", service="Mail", handler="send"}', values: 0+60x30}
+      - {series: 'abide_handler_rejected_requests_total{job="abide", instance="a", service="Mail", handler="send", status="503"}', values: _x10 30+30x20}
+      - {series: 'abide_ingress_requests_total{job="abide", instance="a", service="Mail", handler="list"}', values: 0+60x30}
+      - {series: 'abide_handler_rejected_requests_total{job="abide", instance="a", service="Mail", handler="list", status="429"}', values: _x10 60+60x20}
+      - {series: 'abide_ingress_requests_total{job="abide", instance="a", service="Mail", handler="read"}', values: 0+60x30}
+      - {series: 'abide_handler_rejected_requests_total{job="abide", instance="a", service="Mail", handler="read", status="401"}', values: _x10 60+60x20}
+      - {series: 'abide_ingress_requests_total{job="abide", instance="a", service="Mail", handler="busy"}', values: 0+60x30}
+      - {series: 'abide_handler_rejected_requests_total{job="abide", instance="a", service="Mail", handler="busy", status="429"}', values: 0+30x30}
+    alert_rule_test:
+      - {alertname: AbideRequestsRejected, eval_time: 14m, exp_alerts: []}
+      - alertname: AbideRequestsRejected
+        eval_time: 19m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, service: Mail, handler: send, status: "503"}
+            exp_annotations:
+              summary: "50% of the requests to Mail/send get 503."
+              runbook: ops/manual/src/operate/alerts.md#abiderequestsrejected
+          - exp_labels: {severity: warning, job: abide, service: Mail, handler: list, status: "429"}
+            exp_annotations:
+              summary: "100% of the requests to Mail/list get 429."
+              runbook: ops/manual/src/operate/alerts.md#abiderequestsrejected
+          - exp_labels: {severity: warning, job: abide, service: Mail, handler: read, status: "401"}
+            exp_annotations:
+              summary: "100% of the requests to Mail/read get 401."
+              runbook: ops/manual/src/operate/alerts.md#abiderequestsrejected
+
+  # Failovers count, and planned moves do not. A single node has a new term after each restart.
+  - interval: 1m
+    input_series:
+      - {series: 'abide_partition_term{job="abide", instance="a", partition="p0"}', values: 1x9 2+1x20}
+      - {series: 'abide_partition_voters{job="abide", instance="a", partition="p0"}', values: 3x30}
+      - {series: 'abide_partition_failovers_total{job="abide", instance="a", partition="p0"}', values: 0x9 1+1x20}
+      - {series: 'abide_partition_term{job="planned", instance="a", partition="p0"}', values: 1x9 2+1x20}
+      - {series: 'abide_partition_voters{job="planned", instance="a", partition="p0"}', values: 3x30}
+      - {series: 'abide_partition_failovers_total{job="planned", instance="a", partition="p0"}', values: 0x30}
+      - {series: 'abide_partition_term{job="single", instance="a", partition="p0"}', values: 1x9 2+1x20}
+      - {series: 'abide_partition_voters{job="single", instance="a", partition="p0"}', values: 1x30}
+      - {series: 'abide_partition_failovers_total{job="single", instance="a", partition="p0"}', values: 0x30}
+    alert_rule_test:
+      - {alertname: AbideFrequentElections, eval_time: 19m, exp_alerts: []}
+      - alertname: AbideFrequentElections
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide}
+            exp_annotations:
+              summary: "A partition has changed its leader 11 times in 15 minutes."
+              runbook: ops/manual/src/operate/alerts.md#abidefrequentelections
+          - exp_labels: {severity: warning, job: single}
+            exp_annotations:
+              summary: "A partition has changed its leader 11 times in 15 minutes."
+              runbook: ops/manual/src/operate/alerts.md#abidefrequentelections

@@ -7,6 +7,27 @@ groups:
         expr: sum by (job, service, handler) (rate(abide_invocations_completed_total{outcome!="cancelled"}[5m]))
       - record: job_handler:abide_invocations_failed:rate5m
         expr: sum by (job, service, handler) (rate(abide_invocations_completed_total{outcome="failure"}[5m]))
+      # Nodes before 0.1.16 do not tell faults from refusals, so all their failures count.
+      - record: job_handler:abide_faults:rate5m
+        expr: |-
+          sum by (job, service, handler) (
+            rate(abide_handler_faults_total[5m]) or ignoring (outcome) rate(abide_invocations_completed_total{outcome="failure"}[5m])
+          )
+      - record: job_handler:abide_failed_attempts:rate5m
+        expr: sum by (job, service, handler) (rate(abide_handler_failed_attempts_total[5m]))
+      - record: job_handler:abide_duration_seconds:p99_5m
+        expr: histogram_quantile(0.99, sum by (job, service, handler, le) (rate(abide_handler_duration_seconds_bucket[5m])))
+      - record: job_handler_wait:abide_backlog_invocations:sum
+        expr: sum by (job, service, handler, waits_for) (abide_handler_backlog_invocations)
+      - record: job_handler:abide_backlog_age_seconds:max
+        expr: max by (job, service, handler) (abide_handler_backlog_age_seconds)
+      # While a leader moves, a scrape can miss its work or count it twice. The median ignores such scrapes.
+      - record: job_handler_wait:abide_backlog_invocations:median1m
+        expr: quantile_over_time(0.5, job_handler_wait:abide_backlog_invocations:sum[1m])
+      - record: job_handler_status:abide_rejected_requests:ratio_rate3m
+        expr: |-
+          sum by (job, service, handler, status) (rate(abide_handler_rejected_requests_total[3m]))
+          / on (job, service, handler) group_left () (sum by (job, service, handler) (rate(abide_ingress_requests_total[3m])) > 0)
       - record: job_handler:abide_ingress_request_seconds:p99_5m
         expr: histogram_quantile(0.99, sum by (job, service, handler, le) (rate(abide_ingress_request_seconds_bucket[5m])))
       - record: job_status:abide_invocations:sum
@@ -20,6 +41,39 @@ groups:
         expr: max by (job, partition) (abide_partition_voters_reachable - floor((abide_partition_voters > 1) / 2) - 1)
       - record: job:abide_snapshot_interval_seconds:max
         expr: max by (job) (abide_snapshot_interval_seconds)
+      # A single voter has no failovers, and nodes before 0.1.16 do not count them. Every new term counts there.
+      - record: job_partition:abide_lost_leaders:increase15m
+        expr: |-
+          sum by (job, partition) (increase(abide_partition_failovers_total[15m]))
+            and on (job, partition) max_over_time(abide_partition_voters[15m]) > 1
+          or max by (job, partition) (changes(abide_partition_term[15m]))
+
+      # Nodes before 0.1.16 lack the gauges by handler. While a job has such a node, the next rules add a series for the whole job.
+      - record: job:abide_handler_gauges:complete
+        expr: count by (job) (count by (job, instance) (abide_handler_faults_total)) >= count by (job) (abide_build_info)
+      - record: job_handler:abide_paused_invocations:sum
+        expr: |-
+          sum by (job, service, handler) (abide_handler_paused_invocations)
+          or (job_status:abide_invocations:sum{status="paused"} unless on (job) job:abide_handler_gauges:complete)
+      - record: job_handler:abide_dead_letters:sum
+        expr: |-
+          sum by (job, service, handler) (abide_handler_dead_letters)
+          or (sum by (job) (max by (job, partition) (abide_dead_letters)) unless on (job) job:abide_handler_gauges:complete)
+      # The older gauge counts every retry, so it must stay positive for ten minutes.
+      - record: job_handler:abide_failing_invocations:sum
+        expr: |-
+          sum by (job, service, handler) (abide_handler_failing_invocations)
+          or (min_over_time(max_over_time(job_status:abide_invocations_failing:sum[2m])[10m:1m]) unless on (job) job:abide_handler_gauges:complete)
+      # The age of a backlog, or 0 if it will be gone within six hours at its pace of the last four minutes.
+      - record: job_handler_wait:abide_stalled_backlog_age_seconds:max
+        expr: |-
+          max_over_time(job_handler:abide_backlog_age_seconds:max[1m])
+            * on (job, service, handler) group_right () (job_handler_wait:abide_backlog_invocations:median1m > bool 0)
+            * (predict_linear(job_handler_wait:abide_backlog_invocations:median1m[4m], 6 * 3600) > bool 0)
+          or (
+            max by (job) (abide_pending_oldest_age_seconds) * on (job) (delta(job_status:abide_invocations:sum{status="pending"}[10m]) > bool 0)
+            unless on (job) job:abide_handler_gauges:complete
+          )
 
       - alert: AbideClusterAway
         expr: (count by (job) (abide_build_info) or 0 * count by (job) (last_over_time(abide_build_info[1d]))) == 0
@@ -62,10 +116,10 @@ groups:
           runbook: ops/manual/src/operate/alerts.md#abideonenodefromstandstill
 
       - alert: AbideFrequentElections
-        expr: max by (job) (changes(abide_partition_term[15m])) > 10
+        expr: max by (job) (job_partition:abide_lost_leaders:increase15m) > 10
         labels: {severity: warning}
         annotations:
-          summary: "A partition has changed its leader {{ $value }} times in 15 minutes."
+          summary: "A partition has changed its leader {{ $value | printf \"%.0f\" }} times in 15 minutes."
           runbook: ops/manual/src/operate/alerts.md#abidefrequentelections
 
       - alert: AbideReplicaLag
@@ -188,29 +242,29 @@ groups:
           runbook: ops/manual/src/operate/alerts.md#abidesnapshotdamaged
 
       - alert: AbideQueueGrowing
-        expr: |-
-          max by (job) (abide_pending_oldest_age_seconds)
-          * on (job) (delta(job_status:abide_invocations:sum{status="pending"}[10m]) > bool 0) > 300
-        for: 5m
+        expr: job_handler_wait:abide_stalled_backlog_age_seconds:max > 300
+        for: 3m
         labels: {severity: warning}
         annotations:
-          summary: "Queues are growing, and the oldest invocation has waited {{ $value | humanizeDuration }}."
+          summary: >-
+            {{ if $labels.handler }}Invocations of {{ $labels.service }}/{{ $labels.handler }} queue for a {{ $labels.waits_for }}
+            {{- else }}Queues are growing{{ end }}, and the oldest invocation has waited {{ $value | humanizeDuration }}.
           runbook: ops/manual/src/operate/alerts.md#abidequeuegrowing
 
       - alert: AbideInvocationsPaused
-        expr: job_status:abide_invocations:sum{status="paused"} > 0
+        expr: max_over_time(job_handler:abide_paused_invocations:sum[1m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Paused invocations: {{ $value }}."
+          summary: "Paused invocations{{ with $labels.handler }} of {{ $labels.service }}/{{ . }}{{ end }}: {{ $value }}."
           runbook: ops/manual/src/operate/alerts.md#abideinvocationspaused
 
       - alert: AbideInvocationsRetrying
-        expr: max_over_time(job_status:abide_invocations_failing:sum[2m]) > 0
-        for: 15m
+        expr: quantile_over_time(0.5, job_handler:abide_failing_invocations:sum[1m]) > 0
+        for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Invocations keep failing and retrying."
+          summary: "Invocations{{ with $labels.handler }} of {{ $labels.service }}/{{ . }}{{ end }} keep failing and retrying."
           runbook: ops/manual/src/operate/alerts.md#abideinvocationsretrying
 
       - alert: AbideDeadlock
@@ -246,20 +300,31 @@ groups:
           runbook: ops/manual/src/operate/alerts.md#abideindexnotready
 
       - alert: AbideDeadLetters
-        expr: sum by (job) (max by (job, partition) (abide_dead_letters)) > 0
+        expr: max_over_time(job_handler:abide_dead_letters:sum[1m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Dead letters: {{ $value }}."
+          summary: "Dead letters{{ with $labels.handler }} of {{ $labels.service }}/{{ . }}{{ end }}: {{ $value }}."
           runbook: ops/manual/src/operate/alerts.md#abidedeadletters
 
       - alert: AbideHandlerFailing
-        expr: job_handler:abide_invocations_failed:rate5m / (job_handler:abide_invocations_completed:rate5m > 0) > 0.2
-        for: 10m
+        expr: job_handler:abide_faults:rate5m / (job_handler:abide_invocations_completed:rate5m > 0) > 0.2
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the invocations of {{ $labels.service }}/{{ $labels.handler }} fail."
           runbook: ops/manual/src/operate/alerts.md#abidehandlerfailing
+
+      # Expired tokens and rate limits reject some requests of a healthy program.
+      - alert: AbideRequestsRejected
+        expr: |-
+          job_handler_status:abide_rejected_requests:ratio_rate3m{status="503"} > 0.2
+          or job_handler_status:abide_rejected_requests:ratio_rate3m{status=~"401|429"} > 0.9
+        for: 4m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.service }}/{{ $labels.handler }} get {{ $labels.status }}."
+          runbook: ops/manual/src/operate/alerts.md#abiderequestsrejected
 
       - alert: AbideProjectionBehind
         expr: max by (job, service) (abide_projection_lag_seconds) > 60

@@ -54,6 +54,8 @@ async fn load(ingresses: Vec<Http>) {
         http.json(&format!("/Counter/c{key}/add"), 1).expect().await;
         http.json(&format!("/Counter/c{key}/refuse/send"), 409).expect().await;
         http.json(&format!("/Steps/s{key}/nap"), 20).expect().await;
+        // The quota rejects most of these.
+        http.post("/Echo/nothing").expect().await;
     }
 }
 
@@ -69,6 +71,8 @@ async fn dashboards_and_rules_on_three_busy_nodes_have_data() {
         .env("E2E_PROJECTION", format!("host={} user=abide", folder.path().display()))
         .env("ABIDE_STORAGE__CHECKPOINT_INTERVAL", "1s")
         .env("ABIDE_SNAPSHOT__TO", format!("file://{}", folder.path().join("snapshots").display()))
+        .env("ABIDE_SNAPSHOT__WINDOW", "1d")
+        .env("ABIDE_SNAPSHOT__KEY", "plain")
         .certificates(certificates.path().to_path_buf())
         .start(3)
         .await;
@@ -76,6 +80,10 @@ async fn dashboards_and_rules_on_three_busy_nodes_have_data() {
     for _ in 0..2 {
         cluster.node(0).ingress.post("/Steps/held/wait/send").expect().await;
     }
+    // Some series exist only after their first event. This message keeps failing for seconds, and then pauses.
+    cluster.node(0).ingress.json("/Counter/broken/flaky/send", 1_000).expect().await.invocation();
+    let quota = cluster.node(0).admin.request(hyper::Method::PUT, "/quotas/service/Echo");
+    quota.header("content-type", "application/json").body(r#"{"requests_per_second":1}"#).ok::<Value>().await;
     prometheus.becomes_positive("sum(abide_ready) == 3").await;
     let broker = kafka::idle_subscription(&cluster.node(0).admin, &cluster.node(0).ingress, "Counter/add").await;
     let load = tokio::spawn(load(cluster.doors()));
