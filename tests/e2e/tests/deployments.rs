@@ -21,7 +21,7 @@ use crate::app;
 /// A running sample. Dropping it kills it.
 pub(crate) struct Service {
     child: Child,
-    uri: String,
+    pub(crate) uri: String,
 }
 
 impl Drop for Service {
@@ -68,6 +68,15 @@ pub(crate) fn courier(ledger: &Path) -> Option<Service> {
     let (folder, program) = installed("typescript", "node_modules/.bin/node")?;
     let mut command = Command::new(program);
     command.arg("courier.cjs").env("NODE_PATH", folder.join("node_modules")).env(e2e::ledger::LEDGER, ledger);
+    command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("services"));
+    Some(start_on_loopback(command, free_port()))
+}
+
+/// Starts `RemoteShop` and `RemoteTill`.
+pub(crate) fn drills() -> Option<Service> {
+    let (folder, program) = installed("typescript", "node_modules/.bin/node")?;
+    let mut command = Command::new(program);
+    command.arg("drills.cjs").env("NODE_PATH", folder.join("node_modules"));
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("services"));
     Some(start_on_loopback(command, free_port()))
 }

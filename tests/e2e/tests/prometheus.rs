@@ -1,5 +1,6 @@
 //! Scrapes, queries and lints the metrics with Prometheus, and compares them with their documentation.
 
+mod drills;
 mod monitoring;
 
 use std::collections::BTreeMap;

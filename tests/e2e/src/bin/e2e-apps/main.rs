@@ -6,6 +6,7 @@ mod actors;
 mod billing;
 mod build_1;
 mod build_2;
+mod drills;
 mod faulty;
 mod large;
 mod life;
@@ -36,6 +37,7 @@ fn main() -> ExitCode {
         "chat" => samples::chat::program::serve(),
         "coupons" => projected::serve_coupons(),
         "desk" => samples::desk::serve(),
+        "drills" => drills::serve(),
         "faulty" => faulty::serve(),
         "large" => large::serve(),
         "life" => life::serve(),
