@@ -657,6 +657,18 @@ tests:
               summary: "100% of the requests to Mail/read get 401."
               runbook: ops/manual/src/operate/alerts.md#abiderequestsrejected
 
+  # A burst drains through a full inner queue, and a few requests have expired tokens.
+  - interval: 15s
+    input_series:
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Mail", handler="send", waits_for="key"}', values: 6000-50x80}
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Mail", handler="send", waits_for="slot"}', values: 98x80}
+      - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="a", service="Mail", handler="send"}', values: 0+15x80}
+      - {series: 'abide_ingress_requests_total{job="abide", instance="a", service="Mail", handler="read"}', values: 0+0.25x80}
+      - {series: 'abide_handler_rejected_requests_total{job="abide", instance="a", service="Mail", handler="read", status="401"}', values: 0+0.25x80}
+    alert_rule_test:
+      - {alertname: AbideQueueGrowing, eval_time: 10m, exp_alerts: []}
+      - {alertname: AbideRequestsRejected, eval_time: 10m, exp_alerts: []}
+
   # Failovers count, and planned moves do not. A single node has a new term after each restart.
   - interval: 1m
     input_series:

@@ -24,10 +24,12 @@ groups:
       # While a leader moves, a scrape can miss its work or count it twice. The median ignores such scrapes.
       - record: job_handler_wait:abide_backlog_invocations:median1m
         expr: quantile_over_time(0.5, job_handler_wait:abide_backlog_invocations:sum[1m])
+      # Fewer than five requests with 401 or 429 in three minutes do not count.
       - record: job_handler_status:abide_rejected_requests:ratio_rate3m
         expr: |-
           sum by (job, service, handler, status) (rate(abide_handler_rejected_requests_total[3m]))
           / on (job, service, handler) group_left () (sum by (job, service, handler) (rate(abide_ingress_requests_total[3m])) > 0)
+          unless sum by (job, service, handler, status) (increase(abide_handler_rejected_requests_total{status!="503"}[3m])) < 5
       - record: job_handler:abide_ingress_request_seconds:p99_5m
         expr: histogram_quantile(0.99, sum by (job, service, handler, le) (rate(abide_ingress_request_seconds_bucket[5m])))
       - record: job_status:abide_invocations:sum
@@ -64,12 +66,14 @@ groups:
         expr: |-
           sum by (job, service, handler) (abide_handler_failing_invocations)
           or (min_over_time(max_over_time(job_status:abide_invocations_failing:sum[2m])[10m:1m]) unless on (job) job:abide_handler_gauges:complete)
-      # The age of a backlog, or 0 if it will be gone within six hours at its pace of the last four minutes.
+      # The age of a backlog, or 0 if it will be gone within six hours at its pace of the last four minutes. The pace covers all
+      # queues of a handler, because one stays full while the one before it drains.
       - record: job_handler_wait:abide_stalled_backlog_age_seconds:max
         expr: |-
           max_over_time(job_handler:abide_backlog_age_seconds:max[1m])
             * on (job, service, handler) group_right () (job_handler_wait:abide_backlog_invocations:median1m > bool 0)
-            * (predict_linear(job_handler_wait:abide_backlog_invocations:median1m[4m], 6 * 3600) > bool 0)
+            * on (job, service, handler) group_left ()
+            (sum by (job, service, handler) (predict_linear(job_handler_wait:abide_backlog_invocations:median1m[4m], 6 * 3600)) > bool 0)
           or (
             max by (job) (abide_pending_oldest_age_seconds) * on (job) (delta(job_status:abide_invocations:sum{status="pending"}[10m]) > bool 0)
             unless on (job) job:abide_handler_gauges:complete

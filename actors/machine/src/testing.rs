@@ -27,6 +27,8 @@ pub(crate) struct World {
     pub(crate) fired: Vec<(u64, u64)>,
     /// The targets of the invocations that ended.
     pub(crate) ended: Vec<Target>,
+    /// The failed attempts and steps that were reported for the metrics.
+    pub(crate) failed_attempts: u32,
 }
 
 impl World {
@@ -43,6 +45,7 @@ impl World {
             rows: MemoryView::default(),
             fired: Vec::new(),
             ended: Vec::new(),
+            failed_attempts: 0,
         }
     }
 
@@ -74,7 +77,11 @@ impl World {
                 self.fired.push((due.0, at.0));
                 false
             }
-            Effect::AttemptFailed { .. } | Effect::WaitChanged { .. } => false,
+            Effect::AttemptFailed { .. } => {
+                self.failed_attempts += 1;
+                false
+            }
+            Effect::WaitChanged { .. } => false,
             Effect::Completed { target, origin, .. } => {
                 **origin = Default::default();
                 self.ended.push(std::mem::take(target));

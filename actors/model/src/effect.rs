@@ -61,6 +61,7 @@ pub enum Effect {
     },
     /// An attempt has failed, or a step of an attempt that continues.
     AttemptFailed {
+        invocation: InvocationId,
         service: String,
         handler: String,
     },

@@ -682,7 +682,7 @@ impl Driver {
                 attempts.end(invocation);
             }
             Effect::AttemptStopped { invocation } => attempts.end(invocation),
-            Effect::AttemptFailed { service, handler } => requests.count_failed_attempt(&service, &handler),
+            Effect::AttemptFailed { service, handler, .. } => requests.count_failed_attempt(&service, &handler),
             Effect::WaitChanged { .. } => {}
             Effect::TurnRejected { object, activation } => {
                 requests.void_activation(activation);

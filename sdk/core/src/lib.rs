@@ -161,6 +161,7 @@ pub mod __private {
     pub use crate::redact::hiding_values;
     pub use crate::released::{check_edit, encode_entry_key};
     pub use crate::remote_turn::{RemoteFailure, TurnResponse};
+    pub use crate::replayed::note_abide_subscriber;
     pub use crate::state::baseline::Baseline;
     pub use crate::state::capture::{SavedState, default_fields, state_after_turn};
     pub use crate::state::edit::{StateEditError, validate_edit};

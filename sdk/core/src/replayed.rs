@@ -4,7 +4,10 @@ mod subscriber;
 
 use std::cell::Cell;
 
+use abide_model::protocol::Header;
 use tracing::dispatcher::DefaultGuard;
+
+pub use subscriber::note_abide_subscriber;
 
 thread_local! {
     static IS_REPLAYED: Cell<bool> = const { Cell::new(false) };
@@ -42,8 +45,9 @@ pub(crate) struct ReplayMarker {
 }
 
 impl ReplayMarker {
-    pub(crate) fn enter(&mut self) -> ReplayedCode {
-        let subscriber = self.subscriber.install();
+    /// `headers` are those of the flow's request.
+    pub(crate) fn enter(&mut self, headers: &[Header]) -> ReplayedCode {
+        let subscriber = self.subscriber.install(headers);
         ReplayedCode { was_replayed: IS_REPLAYED.replace(true), _subscriber: subscriber }
     }
 }

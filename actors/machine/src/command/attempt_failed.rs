@@ -18,6 +18,8 @@
 
 mod form;
 
+use std::collections::BTreeSet;
+
 use abide_model::command::{AttemptFailed, Form, Next, Outcome, Target};
 use abide_model::effect::{Answer, Effect};
 use abide_model::error::{HANDLER_HELD, INVALID_REQUEST};
@@ -91,7 +93,9 @@ pub(super) fn apply(txn: &mut Txn<'_>, request: u64, failed: AttemptFailed) -> R
     }
     if !failed.uncounted {
         row.failures += 1;
-        start::report_failure(txn, id, &row);
+        if !repeats_step_failures(&row, &failed) {
+            start::report_failure(txn, id, &row);
+        }
     }
     row.last_failure = Some(failed.failure.clone().unwrap_or_default());
     record(txn, id, &mut row, &failed)?;
@@ -127,6 +131,14 @@ pub(super) fn apply(txn: &mut Txn<'_>, request: u64, failed: AttemptFailed) -> R
         Some(Next::Pause(_)) | None => start::rest(txn, id, &mut row, Status::Paused(Empty {})),
     }
     Ok(())
+}
+
+/// Returns whether the attempt ends only for failures of steps that it has reported while it ran.
+fn repeats_step_failures(row: &InvocationRow, failed: &AttemptFailed) -> bool {
+    let (Some(known), Some(reported)) = (&row.retries, &failed.retries) else { return false };
+    let waits_for_step = reported.wake.as_ref().is_some_and(|wake| wake.due > 0);
+    let known: BTreeSet<_> = known.steps.iter().map(|step| (step.completion, step.failures)).collect();
+    waits_for_step && reported.steps.iter().all(|step| known.contains(&(step.completion, step.failures)))
 }
 
 /// Records the end of the attempt, and the retries of its steps. The caller writes the row.

@@ -77,8 +77,11 @@ pub(crate) fn rest(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow,
 /// Tells the leader's statistics that an attempt or a step has failed.
 pub(crate) fn report_failure(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) {
     let Some(target) = &row.target else { return };
-    txn.emit(Effect::AttemptFailed { service: target.service.clone(), handler: target.handler.clone() });
-    txn.emit(Effect::WaitChanged { invocation: id });
+    txn.emit(Effect::AttemptFailed {
+        invocation: id,
+        service: target.service.clone(),
+        handler: target.handler.clone(),
+    });
 }
 
 /// Adds the attempt to the bounded history of failures. The caller writes the row.

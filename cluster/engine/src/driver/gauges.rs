@@ -85,6 +85,7 @@ impl Gauges {
     #[inline]
     pub(super) fn observe(&mut self, id: PartitionId, effect: &Effect, replicas: &Replicas) {
         let (Effect::WaitChanged { invocation }
+        | Effect::AttemptFailed { invocation, .. }
         | Effect::Appended { invocation, .. }
         | Effect::AttemptStopped { invocation }
         | Effect::Start { invocation }
@@ -96,6 +97,8 @@ impl Gauges {
         let Some(LeaderScans { hindered, .. }) = self.led.get_mut(&id) else { return };
         if matches!(effect, Effect::Completed { .. }) {
             hindered.on_completed(invocation);
+        } else if matches!(effect, Effect::AttemptFailed { .. }) {
+            hindered.on_failure(invocation, clock::now(), replicas.view(id));
         } else if matches!(effect, Effect::WaitChanged { .. }) || hindered.contains(invocation) {
             hindered.on_wait_changed(invocation, replicas.view(id));
         }

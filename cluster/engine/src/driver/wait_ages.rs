@@ -29,6 +29,13 @@ pub(super) struct HandlerWait<'a> {
     pub(super) name: &'a HandlerName,
     pub(super) count: u64,
     pub(super) since: Millis,
+    by_start: &'a BTreeMap<Millis, u64>,
+}
+
+impl HandlerWait<'_> {
+    pub(super) fn count_before(&self, time: Millis) -> u64 {
+        self.by_start.range(..time).map(|(_, count)| count).sum()
+    }
 }
 
 impl WaitAges {
@@ -45,6 +52,10 @@ impl WaitAges {
     #[inline]
     pub(super) fn contains(&self, id: InvocationId) -> bool {
         !self.members.is_empty() && self.members.contains_key(&id)
+    }
+
+    pub(super) fn since(&self, id: InvocationId) -> Option<Millis> {
+        self.members.get(&id).map(|member| member.since)
     }
 
     #[inline]
@@ -64,7 +75,12 @@ impl WaitAges {
 
     pub(super) fn handlers(&self) -> impl Iterator<Item = HandlerWait<'_>> {
         self.handlers.iter().filter_map(|(name, ages)| {
-            Some(HandlerWait { name, count: ages.count, since: *ages.by_start.first_key_value()?.0 })
+            Some(HandlerWait {
+                name,
+                count: ages.count,
+                since: *ages.by_start.first_key_value()?.0,
+                by_start: &ages.by_start,
+            })
         })
     }
 }

@@ -88,7 +88,7 @@ pub const INVENTORY: &[MetricDoc] = &[
 
     doc("abide_handler_faults_total", Counter, HANDLER, "invocations", "Invocations that ended with a fault: a timeout (408), or a code other than 4xx. The other failures are the handler's own refusals."),
     doc("abide_handler_failed_attempts_total", Counter, HANDLER, "attempts", "Attempts and steps that failed, whether or not a retry succeeds."),
-    doc("abide_handler_failing_invocations", Gauge, HANDLER, "invocations", "Invocations that are retried after three failures in a row, or that wait for missing code, where this node leads. The series begins with the first one."),
+    doc("abide_handler_failing_invocations", Gauge, HANDLER, "invocations", "Invocations that are retried after three failures in a row, or that wait for missing code, where this node leads. An attempt stops counting after three minutes without a failure. The series begins with the first one."),
     doc("abide_handler_duration_seconds", Histogram, HANDLER, "seconds", "Time from an invocation's due time to its end, with its waits, retries and sleeps. The node that receives the call of a turn measures it, and the leader measures all others."),
     doc("abide_handler_backlog_invocations", Gauge, &["service", "handler", "waits_for"], "invocations", "Invocations that wait for a key, a slot or a permit, where this node leads. Delays, sleeps and retries are not waits. The count for keys lags by one second per 1,024 keys of a partition."),
     doc("abide_handler_backlog_age_seconds", Gauge, HANDLER, "seconds", "The longest current wait for a key, a slot or a permit, where this node leads. The search inspects 64 keys per second and partition."),

@@ -250,6 +250,21 @@ fn filter_with_the_replay_target_shows_replayed_lines_but_counts_nothing() {
 }
 
 #[test]
+fn own_subscriber_stays_unwrapped_for_a_traced_request() {
+    program();
+    let log = Log::default();
+    tracing::subscriber::with_default(log.subscriber("info"), || {
+        let parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+        let result = world().run(async |world| {
+            world.client().service::<Job>().nap("traced".to_owned()).header("traceparent", parent).await
+        });
+        result.unwrap();
+    });
+    assert_eq!(log.lines_with("passed traced/start.").len(), 3);
+    assert_eq!(counted(&program().metrics.render(), "traced", "start"), 1);
+}
+
+#[test]
 fn layer_whose_filter_decides_at_each_line_receives_no_replayed_lines() {
     program();
     let log = Log::default();

@@ -1,11 +1,17 @@
 //! Drops the log lines of replayed code, whichever subscriber the program has installed.
 //!
 //! Spans pass, because a span that begins in a replay also encloses the new code after it.
+//!
+//! The wrapper cannot forward a downcast, which `tracing-opentelemetry` needs to give a span its parent. A program's own
+//! subscriber thus stays unwrapped for requests that have a `traceparent`.
 
 use std::cell::Cell;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use abide_model::protocol::Header;
+use abide_model::trace::TRACEPARENT;
 use tracing::dispatcher::{self, DefaultGuard};
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
@@ -21,22 +27,31 @@ const REPLAY_TARGET: &str = "abide::replay";
 /// The crates that can log during the poll of a flow. Their lines concern the replay itself.
 const OWN_CRATES: [&str; 3] = ["abide_sdk", "abide_host", "abide_engine"];
 
+static IS_ABIDE_SUBSCRIBER: AtomicBool = AtomicBool::new(false);
+
+/// Records that Abide has installed the process's subscriber, so no library needs to downcast it.
+pub fn note_abide_subscriber() {
+    IS_ABIDE_SUBSCRIBER.store(true, Ordering::Relaxed);
+}
+
 /// The subscriber for the replayed code of one attempt. An attempt that replays nothing never creates it.
 #[derive(Default)]
 pub(super) enum LazySubscriber {
     #[default]
     Undecided,
-    /// The program has no subscriber, or its filter shows replayed lines.
+    /// The program has no subscriber, its filter shows replayed lines, or it may link its spans to a trace.
     Unneeded,
     Ready(Dispatch),
 }
 
 impl LazySubscriber {
     /// Makes it the subscriber of this thread until the guard is dropped.
-    pub(super) fn install(&mut self) -> Option<DefaultGuard> {
+    pub(super) fn install(&mut self, headers: &[Header]) -> Option<DefaultGuard> {
         if matches!(self, Self::Undecided) {
             let current = dispatcher::get_default(Dispatch::clone);
-            let is_needed = !current.is::<NoSubscriber>() && !shows_replays();
+            let is_traced = headers.iter().any(|header| header.key.eq_ignore_ascii_case(TRACEPARENT));
+            let may_link_spans = is_traced && !IS_ABIDE_SUBSCRIBER.load(Ordering::Relaxed);
+            let is_needed = !current.is::<NoSubscriber>() && !may_link_spans && !shows_replays();
             *self = if is_needed { Self::Ready(without_replays(current)) } else { Self::Unneeded };
         }
         let Self::Ready(dispatch) = self else { return None };

@@ -99,6 +99,18 @@ fn attempt_without_a_new_failure_leaves_no_history() {
 }
 
 #[test]
+fn failures_that_a_running_attempt_has_reported_count_once() {
+    assert_eq!(stopped(RETRY).failed_attempts, 1);
+
+    let mut world = sleeping();
+    let failure = step_failure(RETRY);
+    let steps = &failure.retries.as_ref().unwrap().steps;
+    world.append(id(1), steps.iter().map(|step| message(Code::STEP_FAILED, step)).collect());
+    world.apply(Body::AttemptFailed(failure));
+    assert_eq!(world.failed_attempts, 2);
+}
+
+#[test]
 fn retries_before_level_14_are_ignored() {
     let mut world = sleeping();
     world.machine.set_version(LEVEL_13);

@@ -12,6 +12,7 @@ use super::letters::LetterCounts;
 use super::pending::OldestPending;
 use super::postponed::PostponedCount;
 use crate::activity::UnfinishedByHandler;
+use crate::clock;
 
 #[derive(Default)]
 pub(super) struct LeaderScans {
@@ -55,7 +56,7 @@ impl LeaderScans {
         }
 
         self.hindered.read_changed(view);
-        self.hindered.add_to(handlers);
+        self.hindered.add_to(handlers, clock::now());
         self.letters.refresh(view, letters);
         self.letters.add_to(handlers);
 

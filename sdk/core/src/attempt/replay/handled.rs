@@ -35,13 +35,13 @@ impl Replay {
     /// Marks the next poll of the code, if it is a replay.
     #[inline]
     pub(in crate::attempt) fn mark_poll(&mut self) -> Option<ReplayedCode> {
-        self.repeats_code().then(|| self.handled.marker.enter())
+        self.repeats_code().then(|| self.handled.marker.enter(&self.facts.headers))
     }
 
     /// Marks the destructors of a flow that stops to wait. The next attempt rebuilds its values in a replay, so a guard
     /// would otherwise count its end more often than its start. The values of a running step were created by new code.
     pub(in crate::attempt) fn mark_drop(&mut self) -> Option<ReplayedCode> {
-        (!self.runs_step()).then(|| self.handled.marker.enter())
+        (!self.runs_step()).then(|| self.handled.marker.enter(&self.facts.headers))
     }
 
     /// Ends the mark within a poll once the last command has matched. The earlier attempt may have panicked after it.
