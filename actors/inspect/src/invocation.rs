@@ -11,6 +11,7 @@ use abide_model::table::{
 use abide_model::view::{RawView, ReadError, View};
 
 use crate::journal;
+use crate::spent::permit_wait;
 use crate::transaction::{add_inputs, transaction_of};
 use crate::value::{content, failure};
 
@@ -126,7 +127,8 @@ pub(crate) fn status(kind: StatusKind) -> Status {
     }
 }
 
-/// Returns an invocation's details and first journal page, without the reason it waits.
+/// Returns an invocation's details and first journal page, without the reason it waits. Its `spent` has only the part
+/// that the journal lacks, and [`crate::spent()`] completes it.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
@@ -135,6 +137,7 @@ pub fn describe(view: &dyn RawView, id: InvocationId) -> Result<Option<Invocatio
         InvocationDetails {
             waiting_for_result: row.sinks.len(),
             chain: row.chain.iter().map(holder).collect(),
+            spent: permit_wait(&row).into_iter().collect(),
             summary: active(id, row),
             ..InvocationDetails::default()
         }

@@ -9,14 +9,20 @@
 //! Most entries end a stretch of the handler's own code, but not all. Native code journals its reads and writes of state
 //! together with the next step's result, and a step may outlast other entries. Time in which a step ran therefore never
 //! counts as own code.
+//!
+//! A step's permits are not journaled. The invocation's row shows the wait for them until the step ends. After that,
+//! the wait counts as own code.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use abide_api::{Attempt, Cause, InvocationDetails, JournalEntry, Next, Spent, SpentOn, Time};
+use abide_model::table::InvocationRow;
 
 /// Breaks down the time from an invocation's acceptance to its end, or to `now`. The result is empty if the journal is
 /// gone or does not fit in one page.
+///
+/// `found` must come from [`crate::describe`], which leaves the wait for a running step's permits in `found.spent`.
 #[must_use]
 pub fn spent(found: &InvocationDetails, now: Time) -> Vec<Spent> {
     if found.journal.is_empty() || found.journal_next.is_some() {
@@ -38,11 +44,31 @@ pub fn spent(found: &InvocationDetails, now: Time) -> Vec<Spent> {
     for failed in failures {
         parts.failed(failed.failed_at.0.0, failed.next);
     }
-    match found.completed_at {
-        Some(ended) => parts.until(ended.0.0, SpentOn::Code),
-        None => parts.until(now.0.0, waits_for(found)),
+    let permit_wait = found.spent.iter().find(|part| part.on == SpentOn::Limits);
+    match (found.completed_at, permit_wait) {
+        (Some(ended), _) => parts.until(ended.0.0, SpentOn::Code),
+        (None, None) => parts.until(now.0.0, waits_for(found)),
+        (None, Some(wait)) => {
+            let granted_at = found.modified_at.0.0;
+            parts.until(granted_at.saturating_sub(wait.ms), SpentOn::Code);
+            parts.until(granted_at, SpentOn::Limits);
+            // A native step is not in the journal yet, so it looks like the handler's own code.
+            let current = waits_for(found);
+            parts.until(now.0.0, if current == SpentOn::Code { SpentOn::Steps } else { current });
+        }
     }
     parts.of.into_iter().map(|(on, ms)| Spent { on, ms }).collect()
+}
+
+/// Returns how long the steps that hold permits have waited for them, or `None` if no step holds one.
+///
+/// The row does not store the time of a grant, so its last change stands for it. A grant to a flow that has not
+/// suspended yet leaves that time unchanged, so such a short wait counts as part of the step.
+pub(crate) fn permit_wait(row: &InvocationRow) -> Option<Spent> {
+    let held = row.permits.iter().filter(|claim| claim.for_step && claim.granted);
+    // A claim of an older level has the time 0.
+    let requested_at = held.map(|claim| claim.since).min()?.max(row.created_at);
+    Some(Spent { on: SpentOn::Limits, ms: row.modified_at.saturating_sub(requested_at) })
 }
 
 struct Parts {
@@ -164,6 +190,7 @@ fn waits_for(found: &InvocationDetails) -> SpentOn {
 #[cfg(test)]
 mod tests {
     use abide_api::{Invocation, Millis, Why, WhyLink};
+    use abide_model::permit::PermitClaim;
     use proptest::prelude::*;
 
     use super::*;
@@ -261,6 +288,26 @@ mod tests {
         let cause = Cause::Limit { limit: abide_api::ClusterLimit::default(), since: time(670), queue: None };
         found.summary.why = Some(Why::new(vec![WhyLink { cause, ..WhyLink::default() }]));
         assert_eq!(parts(&found, 700), [(SpentOn::Start, 50), (SpentOn::Code, 20), (SpentOn::Limits, 530)]);
+    }
+
+    #[test]
+    fn step_that_holds_a_permit_counts_as_limits_and_then_as_steps() {
+        let parts_with = |claim| {
+            let row = InvocationRow { created_at: 100, modified_at: 660, permits: vec![claim], ..Default::default() };
+            let mut found = flow(&[]);
+            found.summary.modified_at = time(row.modified_at);
+            found.spent.extend(permit_wait(&row));
+            parts(&found, 700)
+        };
+        let held = PermitClaim { for_step: true, granted: true, since: 160, ..PermitClaim::default() };
+        let (start, step) = ((SpentOn::Start, 50), (SpentOn::Steps, 40));
+        assert_eq!(parts_with(held.clone()), [start, (SpentOn::Code, 10), step, (SpentOn::Limits, 500)]);
+
+        let of_older_level = PermitClaim { since: 0, ..held.clone() };
+        assert_eq!(parts_with(of_older_level), [start, step, (SpentOn::Limits, 510)]);
+
+        let acquired = PermitClaim { for_step: false, ..held };
+        assert_eq!(parts_with(acquired), [start, (SpentOn::Code, 550)]);
     }
 
     #[test]
