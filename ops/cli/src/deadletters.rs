@@ -220,10 +220,15 @@ fn row(letter: &Letter, style: &Style) -> Vec<TableCell> {
         place(&letter.place).into(),
         letter.target.as_deref().map(clean).into(),
         style.time(letter.failed_at).into(),
-        letter.attempt.to_string().into(),
+        attempts(letter).into(),
         letter.failure.as_ref().map(failure).into(),
         letter.invocation_id.as_deref().map(clean).into(),
     ]
+}
+
+/// A turn that ends at its first run records no attempt, and 0 would read as if it had never run.
+fn attempts(letter: &Letter) -> Option<String> {
+    (letter.attempt > 0).then(|| letter.attempt.to_string())
 }
 
 fn describe(details: &LetterDetails, style: &Style) -> String {
@@ -238,11 +243,11 @@ fn describe(details: &LetterDetails, style: &Style) -> String {
     line("last error", letter.last_failure.as_ref().map(|of| style.paint(Tone::Bad, &failure(of))));
     line("failed", Some(style.time(letter.failed_at)));
     line("created", Some(style.time(letter.created_at)));
-    line("attempts", Some(letter.attempt.to_string()));
+    line("attempts", attempts(letter));
     line("invocation", text(&letter.invocation_id));
     line("invoked by", text(&letter.invoked_by_id));
     line("headers", Some(clean(&headers.join(", "))));
-    line("input", text(&input));
+    line("input", input.map(|input| if input.is_empty() { "(empty)".to_owned() } else { clean(&input) }));
     out.extend(letter.transaction.as_ref().map(|found| transaction::parts(found, style)));
     out
 }
@@ -283,6 +288,13 @@ mod tests {
         );
         assert_eq!(address("Mail/p3/12").unwrap().shown(), "Mail/p3/12");
         assert!(address("Mail/p3").is_err() && address("a/b/c/d").is_err());
+    }
+
+    #[test]
+    fn letter_of_a_turn_without_input_shows_no_attempts_and_an_empty_input() {
+        let letter = Letter { attempt: 0, ..letter() };
+        let text = describe(&LetterDetails { letter, input: Some(String::new()), ..Default::default() }, &style());
+        assert!(!text.contains("attempts") && text.ends_with("  input       (empty)\n"), "{text}");
     }
 
     #[test]

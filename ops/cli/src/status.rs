@@ -154,7 +154,7 @@ fn problems(now: &Now, style: &Style) -> String {
     let rows: String = now.problems.iter().take(TROUBLES_MAX).map(|row| render_problem(row, now, style)).collect();
     let mut out = match now.problems.len().saturating_sub(TROUBLES_MAX) as u64 + now.problems_omitted {
         0 => format!("\n{rows}"),
-        more => format!("\n{rows}… and {more} more\n"),
+        more => format!("\n{rows}{}", omitted(more)),
     };
     let serious = now.problems.iter().take(TROUBLES_MAX).filter(|row| row.severity < Severity::Note);
     let pages: BTreeSet<_> = serious.map(|row| row.kind.manual_page()).collect();
@@ -162,6 +162,11 @@ fn problems(now: &Now, style: &Style) -> String {
         out.push_str(&format!("{}\n", style.paint(Tone::Faint, &format!("Manual: {page}"))));
     }
     out
+}
+
+/// Renders the last line of a list that was cut short.
+fn omitted(more: u64) -> String {
+    format!("… and {more} more: see `abide status --json` or the web UI\n")
 }
 
 /// Renders the name and the cause, and below them the extent and the action.
@@ -211,7 +216,7 @@ fn troubles(now: &Now, style: &Style) -> String {
     }
     let more = now.troubles.len().saturating_sub(TROUBLES_MAX);
     if more > 0 {
-        out.push_str(&format!("… and {more} more\n"));
+        out.push_str(&omitted(more as u64));
     }
     out
 }
@@ -313,7 +318,7 @@ mod tests {
         };
         let text = shown(Now { problems: vec![row], problems_omitted: 2, ..Now::default() });
         assert!(text.starts_with("x is ready, but has problems\n"), "{text}");
-        assert!(text.contains("! Mail: no\\u{1b}[2J\n  3 dead letters; redrive\n… and 2 more\n"), "{text}");
+        assert!(text.contains("! Mail: no\\u{1b}[2J\n  3 dead letters; redrive\n… and 2 more: see "), "{text}");
         assert!(text.ends_with("\nManual: ops/manual/src/guides/errors.md#redrive-a-dead-letter\n"), "{text}");
     }
 
@@ -329,6 +334,7 @@ mod tests {
         assert!(shown(Now::default()).ends_with("  invocations  none unfinished\n\nNo problems right now.\n"));
         let many = Now { troubles: vec![trouble(TroubleKind::Paused, 1, 0); 12], ..Now::default() };
         let text = shown(many);
-        assert!(text.matches("\n! ").count() == 10 && text.ends_with("\n… and 2 more\n"), "{text}");
+        assert!(text.ends_with("\n… and 2 more: see `abide status --json` or the web UI\n"), "{text}");
+        assert_eq!(text.matches("\n! ").count(), 10, "{text}");
     }
 }

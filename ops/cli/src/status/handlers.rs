@@ -51,9 +51,10 @@ impl ActivityTotals {
     }
 }
 
-/// Renders the handlers with recent activity or a backlog, or nothing if there are none.
+/// Renders the handlers with recent activity, a backlog or failing invocations, or nothing if there are none.
 pub(super) fn render(now: &Now, style: &Style) -> String {
-    let mut handlers: Vec<_> = now.handlers.iter().filter(|it| it.activity.is_some() || it.backlog.is_some()).collect();
+    let is_shown = |it: &&HandlerNow| it.activity.is_some() || it.backlog.is_some() || it.failing > 0;
+    let mut handlers: Vec<_> = now.handlers.iter().filter(is_shown).collect();
     if handlers.is_empty() {
         return String::new();
     }
@@ -75,7 +76,7 @@ pub(super) fn render(now: &Now, style: &Style) -> String {
     }
     out += &table::render(COLUMNS, handlers.iter().map(|handler| row(handler, now, window)), style);
     if omitted > 0 {
-        out += &format!("… and {omitted} more\n");
+        out += &super::omitted(omitted as u64);
     }
     if handlers.iter().any(|handler| ActivityTotals::of(handler).is_partial) {
         let note = "An older build counts refusals as errors, and reports no failed attempts or backlog.";
@@ -114,7 +115,7 @@ fn row(handler: &HandlerNow, now: &Now, window: Duration) -> Vec<TableCell> {
     vec![
         clean(&format!("{}/{}", handler.service, handler.handler)).into(),
         rate(totals.ended as f64 / seconds).into(),
-        errors(&totals),
+        errors(&totals, handler.failing),
         if_any(totals.failed.saturating_sub(totals.faults)),
         if_any(totals.failed_attempts),
         activity.and_then(|activity| activity.answered_p50_ms).map(duration).into(),
@@ -124,8 +125,11 @@ fn row(handler: &HandlerNow, now: &Now, window: Duration) -> Vec<TableCell> {
     ]
 }
 
-fn errors(totals: &ActivityTotals) -> TableCell {
-    if totals.is_partial && totals.failed > 0 {
+/// Invocations that retry have not ended, so a handler that is down has no faults. The cell therefore names them too.
+fn errors(totals: &ActivityTotals, failing: u64) -> TableCell {
+    if failing > 0 {
+        TableCell::toned(format!("{} + {failing} failing", totals.faults), Tone::Bad)
+    } else if totals.is_partial && totals.failed > 0 {
         TableCell::toned(format!("up to {}", totals.failed), Tone::Warning)
     } else if totals.faults > 0 {
         TableCell::toned(totals.faults.to_string(), Tone::Bad)
@@ -198,6 +202,17 @@ mod tests {
     }
 
     #[test]
+    fn handler_that_is_down_shows_its_failing_invocations() {
+        let down = HandlerNow { failing: 87, ..handler("pay", 2, 2, 2) };
+        let between_retries = HandlerNow { failing: 4, activity: None, ..handler("ship", 0, 0, 0) };
+        let text = shown(vec![between_retries, down]);
+
+        let rows: Vec<_> = text.lines().skip(3).collect();
+        assert!(rows[0].starts_with("Shop/pay") && rows[0].contains(" 2 + 87 failing "), "{text}");
+        assert!(rows[1].starts_with("Shop/ship") && rows[1].contains(" 0 + 4 failing "), "{text}");
+    }
+
+    #[test]
     fn failures_of_an_older_node_are_not_shown_as_zero_errors() {
         let older = r#"{"service": "Shop", "handler": "pay", "counts": {},
                         "activity": {"slot_ms": 60000, "ended": [60], "failed": [7]}}"#;
@@ -221,6 +236,6 @@ mod tests {
         let mut handlers = vec![handler("busy", 1_000, 300, 0); HANDLERS_MAX + 1];
         handlers.push(handler("broken", 1, 1, 1));
         let text = shown(handlers);
-        assert!(text.contains("Shop/broken") && text.ends_with("\n… and 2 more\n"), "{text}");
+        assert!(text.contains("Shop/broken") && text.contains("\n… and 2 more: see "), "{text}");
     }
 }
