@@ -1,18 +1,23 @@
 //! The guide to metrics, logs and traces.
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Instant;
 
-use abide::prelude::*;
 use abide::testing::World;
 use abide::{RecorderError, Server};
-use metrics::{counter, histogram};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
 use crate::{program, value};
 
-const DAY: Duration = Duration::from_secs(86_400);
 const TRACEPARENT: &str = "00-0123456789abcdef0123456789abcdef-00000000000000c1-01";
+
+// ANCHOR: imports
+use std::time::Instant;
+
+use abide::prelude::*;
+use metrics::{counter, histogram};
+
+const DAY: Duration = Duration::from_secs(86_400);
+// ANCHOR_END: imports
 
 /// A provider that fails twice.
 async fn charge(_cents: u64) -> Result<(), StepError> {
