@@ -4,7 +4,7 @@ use abide_api::input::quote;
 use abide_api::{BlockedCall, Hold, HoldKind, Now, ProblemKind, ProblemRow, Severity};
 use abide_model::hold::{self as stored, CodePhase, CopyMark, HoldScope};
 
-use super::{Overview, ROWS_MAX, quoted, truncated};
+use super::{Overview, ROWS_MAX, quoted, rejections, truncated};
 use crate::engine::NodeCall;
 
 impl Overview {
@@ -12,6 +12,7 @@ impl Overview {
     pub fn add_faulty_code(&self, now: &mut Now) {
         now.problems.extend(self.holds.copy_mark().as_deref().map(copy_row));
         let holds: Vec<_> = self.holds.list().iter().map(hold_row).collect();
+        now.problems.retain(|row| !holds.iter().any(|hold| rejections::is_caused_by(row, hold)));
         let calls = self.holds.slow_calls().iter().map(call_row).collect();
         for mut rows in [holds, calls] {
             rows.sort_by_key(|row| row.severity);

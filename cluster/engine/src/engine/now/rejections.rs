@@ -41,6 +41,13 @@ pub(super) fn rows(reports: &[RequestReport]) -> Vec<ProblemRow> {
     rows
 }
 
+/// Returns whether `row` only repeats the problem `hold`, whose code answers each request with 503.
+pub(super) fn is_caused_by(row: &ProblemRow, hold: &ProblemRow) -> bool {
+    let is_unavailable = row.action.as_deref() == Some(advice(RejectedStatus::Unavailable));
+    let is_held = hold.service == row.service && (hold.handler.is_none() || hold.handler == row.handler);
+    row.kind == ProblemKind::Rejected && is_unavailable && is_held
+}
+
 fn row(name: &HandlerName, nodes: &[&RequestReport], status: RejectedStatus) -> Option<ProblemRow> {
     let code = status.code();
     let rejections = || nodes.iter().flat_map(|node| &node.rejections).filter(|it| it.status == u32::from(code));
