@@ -62,6 +62,8 @@ impl Incident {
             Symptom::DeadLetters => row.kind == ProblemKind::DeadLetters && is_warning,
             // The status measures real time, in which a drill's backlog is young and only a note.
             Symptom::Backlog { waits_for } => row.kind == ProblemKind::Backlog && row.cause.contains(waits_for),
+            // The row of a hold stands for the requests that it rejects.
+            Symptom::Rejected { status: "503" } => row.kind == ProblemKind::Hold && is_warning,
             Symptom::Rejected { status } => {
                 row.kind == ProblemKind::Rejected && is_warning && row.cause.contains(status)
             }
