@@ -125,7 +125,8 @@ impl Observations {
         let Some(plan) = self.scenario.moves else { return Ok(()) };
         for (id, replica) in replicas.iter().copied().filter(|(id, _)| *id != PartitionId::META) {
             let model = &self.history.model.parts[id.0 as usize];
-            if let Some(term) = replica.leading() {
+            // A failed store ends the process in the middle of an entry, which the model has not received yet.
+            if let Some(term) = replica.leading().filter(|_| !self.disks.has_failed(place)) {
                 self.builds.check_leader(place, id, term, model)?;
             }
             if plan.is_forward_only {
