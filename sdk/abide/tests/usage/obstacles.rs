@@ -290,7 +290,7 @@ fn stalled_limit_that_is_too_large_to_search_is_reported() {
     Trio::run(Registry::builder().bind::<Ferry>().build(), async |trio| {
         let ferry = trio.client(0).await.service::<Ferry>();
         futures_util::future::try_join_all((0..SEATS + 2).map(|_| async { ferry.board().send().await })).await.unwrap();
-        for (seconds, expected) in [(5, vec![]), (60, vec![("seats".to_owned(), 2)])] {
+        for (seconds, expected) in [(5, vec![]), (60, vec![("seats".to_owned(), 2), ("Ferry/board".to_owned(), 2)])] {
             trio.advance(seconds * SECOND).await;
             let problems = trio.engine(0).await.overview().now().await.problems;
             assert_eq!(Vec::from_iter(problems.into_iter().map(|row| (row.name, row.count))), expected);
