@@ -48,7 +48,7 @@ pub(crate) struct Observations {
     /// Machines whose process exited and awaits a restart.
     pub(crate) exited: Vec<usize>,
     pub(crate) is_calm: bool,
-    scenario: Scenario,
+    pub(crate) scenario: Scenario,
     violation: Option<Violation>,
     /// The start of the run, with the correct time of day.
     start: Option<(Instant, Millis)>,

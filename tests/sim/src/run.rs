@@ -246,7 +246,9 @@ fn check_health(cluster: &SimulatedCluster) -> Check {
 }
 
 fn check_work(monitor: &Monitor) -> Check {
-    monitor.lock().history.model.parts.iter().try_for_each(|part| part.check_idle(now().0 - LATE_MS_MAX))
+    let seen = monitor.lock();
+    let clocks_agree = seen.scenario.clocks_agree();
+    seen.history.model.parts.iter().try_for_each(|part| part.check_idle(now().0 - LATE_MS_MAX, clocks_agree))
 }
 
 fn check_replicas(monitor: &Monitor) -> Check {

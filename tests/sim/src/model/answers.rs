@@ -3,8 +3,12 @@
 use abide_model::command::{Outcome, Target};
 use abide_model::id::{InvocationId, ObjectId, PartitionId};
 
+use super::timer::WAKE;
 use super::{Model, ModelStatus, ObjectModel, PartitionModel};
 use crate::violation::{Check, Invariant, check};
+
+/// No flow of the workload asks for a longer sleep, in ms.
+const SLEEP_MS_MAX: u64 = 60_000;
 
 impl Model {
     pub(super) fn part(&self, id: InvocationId) -> &PartitionModel {
@@ -82,9 +86,17 @@ impl Model {
 }
 
 impl PartitionModel {
+    /// A draining attempt times its sleeps by its own node's clock. If no majority corrects that clock, it can be hours
+    /// ahead of the new leader's, and the run cannot wait that long.
+    fn sleeps_by_another_clock(&self, id: InvocationId) -> bool {
+        let is_far = |due: u64| due > self.log_time + SLEEP_MS_MAX;
+        self.timers.iter().any(|timer| timer.kind == WAKE && timer.owner == id && is_far(timer.due))
+    }
+
     /// Checks that no work is left, and that no timer or expiry was due before `time`.
-    pub(crate) fn check_idle(&self, time: u64) -> Check {
-        let is_idle = self.invocations.is_empty() && self.schedules.is_empty() && self.outbox.is_empty();
+    pub(crate) fn check_idle(&self, time: u64, clocks_agree: bool) -> Check {
+        let has_work = self.invocations.keys().any(|id| clocks_agree || !self.sleeps_by_another_clock(*id));
+        let is_idle = !has_work && self.schedules.is_empty() && self.outbox.is_empty();
         check(is_idle, Invariant::L6Progress, || {
             let active: Vec<_> = self
                 .invocations
