@@ -65,6 +65,7 @@ pub struct Activity {
     calls: Arc<CallLog>,
     forgettings: Arc<AtomicU64>,
     erased: Arc<ErasedBacklog>,
+    pass_time: Arc<PassTime>,
     /// The steady time at which counting began.
     started: Millis,
 }
@@ -81,6 +82,16 @@ impl HandlerName {
     }
 }
 
+/// The steady time at which a driver's latest pass began. It is exact enough for slots, and spares each call a read of
+/// the clock.
+struct PassTime(AtomicU64);
+
+impl PassTime {
+    fn get(&self) -> Millis {
+        Millis(self.0.load(Ordering::Relaxed))
+    }
+}
+
 type ServiceHandlers = BTreeMap<String, Arc<Recent>>;
 
 /// Keyed by service and handler.
@@ -92,6 +103,7 @@ pub struct Recent {
     calls: Arc<CallLog>,
     /// Set once this node has the handler's code.
     signals: OnceLock<HandlerSignals>,
+    pass_time: Arc<PassTime>,
     unknown: Arc<HandlerSignals>,
 }
 
@@ -160,6 +172,7 @@ impl Default for Activity {
             calls: Arc::default(),
             forgettings: Arc::default(),
             erased: Arc::default(),
+            pass_time: Arc::new(PassTime(clock::steady().0.into())),
             started: clock::steady(),
         }
     }
@@ -187,6 +200,7 @@ impl Activity {
                 state: Mutex::default(),
                 calls: Arc::clone(&self.calls),
                 signals: OnceLock::new(),
+                pass_time: Arc::clone(&self.pass_time),
                 unknown: Arc::clone(&self.unknown),
             })
         };
@@ -226,6 +240,14 @@ impl Activity {
 
     pub(crate) fn report_unfinished(&self) -> Vec<UnfinishedReport> {
         lock(&self.unfinished).report(clock::steady())
+    }
+
+    pub(crate) fn begin_pass(&self) {
+        let now = clock::steady();
+        // Most passes only read, so that the drivers do not contend.
+        if self.pass_time.get() < now {
+            self.pass_time.0.store(now.0, Ordering::Relaxed);
+        }
     }
 
     /// Sets the memory for recent calls. 0 records none.
@@ -315,7 +337,7 @@ impl Recent {
 
     pub(crate) fn attempt_failed(&self) {
         self.signals().failed_attempts.increment(1);
-        lock(&self.state).timeline.slot(clock::steady()).failed_attempts += 1;
+        lock(&self.state).timeline.slot(self.pass_time.get()).failed_attempts += 1;
     }
 
     /// Counts an invocation that ended in the log.
@@ -351,12 +373,12 @@ impl Recent {
     /// Counts a read of a deployment. It keeps neither the call nor its failure, because the key may have been erased
     /// while the read ran.
     pub(crate) fn count_read(&self, outcome: &Outcome) {
-        self.count_outcome(lock(&self.state).timeline.slot(clock::steady()), outcome);
+        self.count_outcome(lock(&self.state).timeline.slot(self.pass_time.get()), outcome);
     }
 
     /// Records the time that a client waited for a turn.
     pub fn answered(&self, took: Duration) {
-        self.record_duration(lock(&self.state).timeline.slot(clock::steady()), took);
+        self.record_duration(lock(&self.state).timeline.slot(self.pass_time.get()), took);
     }
 
     fn record_duration(&self, slot: &mut SlotCounts, took: Duration) {
@@ -379,7 +401,7 @@ impl Recent {
 
     /// Returns whether to record the call.
     fn count(&self, outcome: &Outcome, latency: Option<Duration>, is_recordable: bool) -> bool {
-        let now = clock::steady();
+        let now = self.pass_time.get();
         let state = &mut *lock(&self.state);
         let slot = state.timeline.slot(now);
         self.count_outcome(slot, outcome);

@@ -269,6 +269,7 @@ impl Driver {
 
     /// Runs one pass without waiting for events.
     pub(crate) fn step(&mut self) -> Result<(), Fatal> {
+        self.requests.activity().begin_pass();
         // All inputs come before the write, so that their commands share one fsync.
         self.replicas.follow_node()?;
         self.take_events()?;

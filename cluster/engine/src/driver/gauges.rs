@@ -44,6 +44,8 @@ pub(super) struct Gauges {
     slice: Periodic,
     /// Whether a partition's first pass is incomplete.
     is_passing: bool,
+    /// Unless it is set, no partition tracks an invocation, and most effects need no lookup.
+    may_track: bool,
     driver: usize,
     hosted: BTreeSet<PartitionId>,
     led: BTreeMap<PartitionId, LeaderScans>,
@@ -60,6 +62,7 @@ impl Gauges {
             refresh: Periodic::new(REFRESH_INTERVAL, now),
             slice: Periodic::new(SLICE_INTERVAL, now),
             is_passing: false,
+            may_track: false,
             driver,
             hosted: BTreeSet::new(),
             led: BTreeMap::new(),
@@ -84,6 +87,13 @@ impl Gauges {
     /// Follows the invocations that wait for a permit or keep failing.
     #[inline]
     pub(super) fn observe(&mut self, id: PartitionId, effect: &Effect, replicas: &Replicas) {
+        self.may_track |= matches!(effect, Effect::WaitChanged { .. } | Effect::AttemptFailed { .. });
+        if self.may_track {
+            self.track(id, effect, replicas);
+        }
+    }
+
+    fn track(&mut self, id: PartitionId, effect: &Effect, replicas: &Replicas) {
         let (Effect::WaitChanged { invocation }
         | Effect::AttemptFailed { invocation, .. }
         | Effect::Appended { invocation, .. }
@@ -106,6 +116,7 @@ impl Gauges {
 
     /// Reads one slice. A partition with few invocations needs only one, so the next one follows at once.
     fn continue_passes(&mut self, replicas: &Replicas) {
+        self.may_track = true;
         for (id, scans) in &mut self.led {
             scans.hindered.continue_pass(replicas.view(*id));
             if !scans.hindered.is_complete() {
@@ -162,6 +173,7 @@ impl Gauges {
             self.metrics.set_postponed(id, totals.postponed);
             self.metrics.set_invocations(id, &totals.invocations);
         }
+        self.may_track = self.led.values().any(|scans| !scans.hindered.is_empty());
         // All drivers share the slots.
         if self.driver == 0 {
             attempts.add_slot_waits(&mut share.handlers);

@@ -54,6 +54,10 @@ impl WaitAges {
         !self.members.is_empty() && self.members.contains_key(&id)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
     pub(super) fn since(&self, id: InvocationId) -> Option<Millis> {
         self.members.get(&id).map(|member| member.since)
     }

@@ -8,9 +8,9 @@ use std::task::{Context, Poll, ready};
 use abide_host::{Completion, Refusal};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use quanta::Instant;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
-use tokio::time::Instant;
 
 use super::callers::WaitingCaller;
 use crate::activity::Recent;
@@ -35,6 +35,7 @@ pub struct Pending {
 /// Measures the call of a turn, which may end without an entry in the log.
 pub(crate) struct CallTimer {
     recent: Arc<Recent>,
+    /// This clock takes half the instructions of the system's.
     begun: Instant,
 }
 

@@ -48,6 +48,10 @@ impl HinderedInvocations {
         self.next.is_none()
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.changed.is_empty() && self.waiting_for_permit.is_empty() && self.failing.is_empty()
+    }
+
     /// Reads the next slice of the first pass.
     pub(super) fn continue_pass(&mut self, view: &dyn RawView) {
         let Some(from) = self.next.take() else { return };
