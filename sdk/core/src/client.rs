@@ -3,6 +3,7 @@
 #[cfg(feature = "axum")]
 mod axum;
 mod batch;
+mod follow;
 #[cfg(feature = "http")]
 mod http;
 mod outside;
@@ -17,6 +18,7 @@ mod watch;
 pub use abide_model::index::IndexQuery;
 pub use abide_model::protocol::{SignalId, SignalResult};
 pub use batch::{BatchCall, BatchItems};
+pub use follow::Follow;
 #[cfg(feature = "http")]
 pub use http::{HttpTransport, InvalidBase, InvalidToken};
 pub use outside::{AwakeableClient, Client, InvocationClient, OutsideCaller};
