@@ -1,10 +1,12 @@
 //! The client inside the process: typed clients of the SDK over the engine, without HTTP.
 
 mod batch;
+mod private;
 mod query;
 
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use abide_api::Identity;
 use abide_host::Refusal;
@@ -21,7 +23,7 @@ use abide_sdk::client::{
 use bytes::Bytes;
 use futures_util::stream;
 
-use crate::engine::{Delivery, Engine, Order, QueryCaller, Requester};
+use crate::engine::{Delivery, Engine, Order, QueryCaller, Requester, Subscription};
 use crate::request::client_error::refused;
 use crate::request::{EngineError, InvokeRequest, permission};
 
@@ -30,16 +32,19 @@ pub struct LocalTransport {
     engine: Engine,
     /// The caller that this client acts as. Without one, it is trusted.
     pub(crate) caller: Option<Identity>,
+    /// Whether the program's code names the handlers of all requests.
+    reaches_private: bool,
 }
 
 impl LocalTransport {
     #[must_use]
     pub fn new(engine: Engine) -> Self {
-        Self { engine, caller: None }
+        Self { engine, caller: None, reaches_private: false }
     }
 
-    /// Refuses a caller that lacks the role or claim that the ingress would require.
+    /// Refuses a private handler, and a caller that lacks the role or claim that the ingress would require.
     fn check_requirement(&self, request: &OutgoingRequest) -> Result<(), TransportError> {
+        self.check_private(request)?;
         let Some(caller) = &self.caller else { return Ok(()) };
         let OutgoingRequest { service, handler, input, .. } = request;
         permission::check_role(caller)
@@ -58,14 +63,50 @@ impl LocalTransport {
         Ok(Some((target, Requester::vouched(caller))))
     }
 
+    /// Like [`Self::checked_target`], but a caller does not find the invocations of private handlers.
+    async fn public_target(&self, id: InvocationId) -> Result<Option<(Target, Requester)>, EngineError> {
+        let checked = self.checked_target(id).await?;
+        if let Some((target, _)) = &checked {
+            self.check_public_invocation(id, target)?;
+        }
+        Ok(checked)
+    }
+
     async fn authorize(&self, id: InvocationId, operation: AccessOperation) -> Result<(), TransportError> {
         let refuse = |error| refused(Some(id), error);
-        let Some((target, requester)) = self.checked_target(id).await.map_err(refuse)? else { return Ok(()) };
+        let Some((target, requester)) = self.public_target(id).await.map_err(refuse)? else { return Ok(()) };
         self.engine.authorizer().check(&target, &requester, operation).await.map_err(refuse)
     }
 
     fn query_caller(&self) -> QueryCaller {
         self.caller.clone().map_or(QueryCaller::Trusted, |identity| QueryCaller::Outside(Some(identity)))
+    }
+
+    /// Yields the results of a watch. `prepare` runs whenever the reader asks for the next one.
+    fn subscribe(
+        &self,
+        request: OutgoingRequest,
+        prepare: impl Fn(&mut Subscription) + Send + 'static,
+    ) -> BoxStream<Result<Bytes, TransportError>> {
+        if let Err(refusal) = self.check_requirement(&request) {
+            return Box::pin(stream::iter([Err(refusal)]));
+        }
+        let subscription = match self.engine.watch(self.untraced(request)) {
+            Ok(subscription) => subscription,
+            Err(error) => return Box::pin(stream::iter([Err(refused(None, error))])),
+        };
+        Box::pin(stream::unfold(Some(subscription), move |mut subscription| {
+            if let Some(subscription) = &mut subscription {
+                prepare(subscription);
+            }
+            async {
+                let mut subscription = subscription?;
+                Some(match subscription.next().await {
+                    Ok(outcome) => (result(outcome), Some(subscription)),
+                    Err(refusal) => (Err(refused(None, refusal.into())), None),
+                })
+            }
+        }))
     }
 
     fn request(&self, request: OutgoingRequest) -> InvokeRequest {
@@ -136,7 +177,7 @@ impl Transport for LocalTransport {
         Box::pin(async move {
             let id = self.stored_id(id).await?;
             let refuse = |error| refused(Some(id), error);
-            let completion = match self.checked_target(id).await.map_err(refuse)? {
+            let completion = match self.public_target(id).await.map_err(refuse)? {
                 Some((target, requester)) => self.engine.authorizer().attach(id, &target, &requester).await,
                 None => self.engine.attach(id).await,
             };
@@ -148,7 +189,7 @@ impl Transport for LocalTransport {
         Box::pin(async move {
             let id = self.stored_id(id).await?;
             let refuse = |error| refused(Some(id), error);
-            let completion = match self.checked_target(id).await.map_err(refuse)? {
+            let completion = match self.public_target(id).await.map_err(refuse)? {
                 Some((target, requester)) => self.engine.authorizer().output(id, &target, &requester).await,
                 None => self.engine.output(id).await,
             };
@@ -215,24 +256,23 @@ impl Transport for LocalTransport {
     }
 
     fn acting_as(&self, name: &str, claims: &[&str]) -> Result<Arc<dyn Transport>, TransportError> {
-        Ok(Arc::new(Self { engine: self.engine.clone(), caller: Some(permission::vouched_identity(name, claims)) }))
+        let caller = Some(permission::vouched_identity(name, claims));
+        Ok(Arc::new(Self { caller, ..Self::new(self.engine.clone()) }))
+    }
+
+    fn for_typed_requests(&self) -> Option<Arc<dyn Transport>> {
+        if self.caller.is_some() {
+            return None;
+        }
+        Some(Arc::new(self.clone().reaching_private()))
     }
 
     fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {
-        if let Err(refusal) = self.check_requirement(&request) {
-            return Box::pin(stream::iter([Err(refusal)]));
-        }
-        let subscription = match self.engine.watch(self.untraced(request)) {
-            Ok(subscription) => subscription,
-            Err(error) => return Box::pin(stream::iter([Err(refused(None, error))])),
-        };
-        Box::pin(stream::unfold(Some(subscription), |subscription| async {
-            let mut subscription = subscription?;
-            Some(match subscription.next().await {
-                Ok(outcome) => (result(outcome), Some(subscription)),
-                Err(refusal) => (Err(refused(None, refusal.into())), None),
-            })
-        }))
+        self.subscribe(request, |_| {})
+    }
+
+    fn follow_log(&self, request: OutgoingRequest, next: Arc<AtomicU64>) -> BoxStream<Result<Bytes, TransportError>> {
+        self.subscribe(request, move |pages| pages.set_input(next.load(Ordering::Relaxed).to_string().into()))
     }
 }
 

@@ -147,6 +147,7 @@ impl<T: 'static> BatchCall<T> {
     ) -> Vec<Result<R, TransportError>> {
         let Self { transport, items, headers } = self;
         let count = items.requests.len();
+        let is_typed = items.requests.iter().all(|item| item.is_typed);
         let mut valid = Vec::new();
         let check = |item: UntypedItem| {
             if count > BATCH_ITEMS_MAX {
@@ -158,6 +159,8 @@ impl<T: 'static> BatchCall<T> {
         };
         let checks: Vec<_> = items.requests.into_iter().map(check).collect();
 
+        let typed = if is_typed { transport.for_typed_requests() } else { None };
+        let transport = typed.unwrap_or(transport);
         let mut results = exchange(&*transport, valid).await.into_iter();
         let missing = || TransportError::OutcomeUnknown { id: None, message: "the result is missing".to_owned() };
         let result = |check| match check {

@@ -20,12 +20,7 @@ pub(crate) const UNENCODABLE: &str = "the argument does not encode: ";
 /// The calling context, which determines the methods available on a [`Request`].
 pub trait Caller: Clone {}
 
-/// A caller inside a handler, which may also call private handlers.
-#[diagnostic::on_unimplemented(
-    message = "this handler is private",
-    label = "only other handlers can call it",
-    note = "remove `private` from its `#[handler(…)]` to open it to clients"
-)]
+/// A caller inside a handler.
 pub trait InsideCaller: Caller {}
 
 impl Caller for TurnCaller<'_> {}
@@ -41,6 +36,9 @@ pub struct Request<C, T, E> {
     pub(crate) input: Result<Encoded, String>,
     pub(crate) idempotency_key: Option<String>,
     pub(crate) headers: Vec<Header>,
+    /// Whether a typed client named the handler, or all handlers of a transaction. No input can set this mark, which a
+    /// header could not guarantee.
+    pub(crate) is_typed: bool,
     result: PhantomData<fn() -> (T, E)>,
 }
 
@@ -62,7 +60,7 @@ impl<C: Caller, T, E> Request<C, T, E> {
     ) -> Self {
         let input = argument.map_or_else(|| Ok(Encoded::default()), Encoded::new);
         let target = RequestTarget { service: service.into(), key, handler: handler.into() };
-        Self { caller, target, input, idempotency_key: None, headers: Vec::new(), result: PhantomData }
+        Self { caller, target, input, idempotency_key: None, headers: Vec::new(), is_typed: false, result: PhantomData }
     }
 
     /// Deduplicates requests with this key for as long as the result is retained.
@@ -101,8 +99,8 @@ impl<C: Caller, T, E> Request<C, T, E> {
 
 impl<C, T, E> Request<C, T, E> {
     pub(super) fn untyped<Other>(self) -> Request<C, (), Other> {
-        let Self { caller, target, input, idempotency_key, headers, result: _ } = self;
-        Request { caller, target, input, idempotency_key, headers, result: PhantomData }
+        let Self { caller, target, input, idempotency_key, headers, is_typed, result: _ } = self;
+        Request { caller, target, input, idempotency_key, headers, is_typed, result: PhantomData }
     }
 }
 

@@ -34,6 +34,7 @@ impl<C: Caller, T> TransactionCall<C, T> {
     {
         let parts = parts.__untyped();
         let mut request = Request::new(caller, SERVICE, None, HANDLER, None::<&()>);
+        request.is_typed = parts.requests.iter().all(|part| part.is_typed);
         request.input = parts::encode(parts.requests, is_same_caller).map_err(|failure| failure.message);
         Self { request, decode: parts.decode }
     }
