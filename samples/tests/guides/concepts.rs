@@ -190,7 +190,7 @@ fn flow_after_a_crash_skips_recorded_steps() {
     assert_eq!(labels.load(Ordering::SeqCst), 1);
 }
 
-#[abide::test(bind(Counter, Parcel))]
+#[abide::test(world = World::builder().provide(Carrier::default()), bind(Counter, Parcel))]
 async fn exclusive_flow_that_sleeps_holds_its_key(world: World) {
     let parcel = world.client().object::<Parcel>("p1");
     parcel.ship().send().await.unwrap();
