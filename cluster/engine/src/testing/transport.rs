@@ -4,7 +4,7 @@ mod batch;
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
 
 use abide_api::Identity;
@@ -208,6 +208,10 @@ impl Transport for WorldTransport {
 
     fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {
         self.follow(move |transport| transport.watch(request.clone()))
+    }
+
+    fn follow_log(&self, request: OutgoingRequest, next: Arc<AtomicU64>) -> BoxStream<Result<Bytes, TransportError>> {
+        self.follow(move |transport| transport.follow_log(request.clone(), Arc::clone(&next)))
     }
 
     fn query_index(&self, query: IndexQuery) -> BoxFuture<'_, Result<Bytes, TransportError>> {
