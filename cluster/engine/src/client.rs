@@ -18,7 +18,7 @@ use abide_model::index::IndexQuery;
 use abide_model::protocol::caller;
 use abide_sdk::client::{
     Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, SignalResult, Start, Stop, Transport,
-    TransportError,
+    TransportError, TypedHandlers,
 };
 use bytes::Bytes;
 use futures_util::stream;
@@ -32,14 +32,16 @@ pub struct LocalTransport {
     engine: Engine,
     /// The caller that this client acts as. Without one, it is trusted.
     pub(crate) caller: Option<Identity>,
-    /// Whether the program's code names the handlers of all requests.
-    reaches_private: bool,
+    /// The handlers that the program's code names in the requests.
+    pub(crate) typed: TypedHandlers,
+    /// Whether no name comes from outside the program.
+    trusts_names: bool,
 }
 
 impl LocalTransport {
     #[must_use]
     pub fn new(engine: Engine) -> Self {
-        Self { engine, caller: None, reaches_private: false }
+        Self { engine, caller: None, typed: TypedHandlers::default(), trusts_names: false }
     }
 
     /// Refuses a private handler, and a caller that lacks the role or claim that the ingress would require.
@@ -63,18 +65,9 @@ impl LocalTransport {
         Ok(Some((target, Requester::vouched(caller))))
     }
 
-    /// Like [`Self::checked_target`], but a caller does not find the invocations of private handlers.
-    async fn public_target(&self, id: InvocationId) -> Result<Option<(Target, Requester)>, EngineError> {
-        let checked = self.checked_target(id).await?;
-        if let Some((target, _)) = &checked {
-            self.check_public_invocation(id, target)?;
-        }
-        Ok(checked)
-    }
-
     async fn authorize(&self, id: InvocationId, operation: AccessOperation) -> Result<(), TransportError> {
         let refuse = |error| refused(Some(id), error);
-        let Some((target, requester)) = self.public_target(id).await.map_err(refuse)? else { return Ok(()) };
+        let Some((target, requester)) = self.checked_target(id).await.map_err(refuse)? else { return Ok(()) };
         self.engine.authorizer().check(&target, &requester, operation).await.map_err(refuse)
     }
 
@@ -177,7 +170,7 @@ impl Transport for LocalTransport {
         Box::pin(async move {
             let id = self.stored_id(id).await?;
             let refuse = |error| refused(Some(id), error);
-            let completion = match self.public_target(id).await.map_err(refuse)? {
+            let completion = match self.checked_target(id).await.map_err(refuse)? {
                 Some((target, requester)) => self.engine.authorizer().attach(id, &target, &requester).await,
                 None => self.engine.attach(id).await,
             };
@@ -189,7 +182,7 @@ impl Transport for LocalTransport {
         Box::pin(async move {
             let id = self.stored_id(id).await?;
             let refuse = |error| refused(Some(id), error);
-            let completion = match self.public_target(id).await.map_err(refuse)? {
+            let completion = match self.checked_target(id).await.map_err(refuse)? {
                 Some((target, requester)) => self.engine.authorizer().output(id, &target, &requester).await,
                 None => self.engine.output(id).await,
             };
@@ -260,11 +253,8 @@ impl Transport for LocalTransport {
         Ok(Arc::new(Self { caller, ..Self::new(self.engine.clone()) }))
     }
 
-    fn for_typed_requests(&self) -> Option<Arc<dyn Transport>> {
-        if self.caller.is_some() {
-            return None;
-        }
-        Some(Arc::new(self.clone().reaching_private()))
+    fn for_typed_requests(&self, typed: TypedHandlers) -> Option<Arc<dyn Transport>> {
+        Some(Arc::new(Self { typed, ..self.clone() }))
     }
 
     fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {

@@ -12,6 +12,7 @@ mod request;
 mod transaction;
 mod transport;
 mod tuples;
+mod typed;
 mod watch;
 
 #[doc(inline)]
@@ -30,6 +31,8 @@ pub use transaction::{TransactionCall, TransactionError, TransactionParts};
 pub use transport::{
     Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, Start, Stop, Transport, TransportError,
 };
+#[doc(hidden)]
+pub use typed::{TypedHandler, TypedHandlers};
 pub use watch::Watch;
 
 use crate::entity::Entity;

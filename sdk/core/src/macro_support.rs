@@ -14,7 +14,8 @@ pub use crate::access::AccessRequest;
 pub use crate::attempt::scope::{
     AwaitOperand, BorrowGuard, after_await, after_streaming, at_await, begin_borrow, hand_over,
 };
-pub use crate::client::{Callable, Caller, InsideCaller, Request};
+use crate::client::TypedHandlers;
+pub use crate::client::{Callable, Caller, InsideCaller, Request, TypedHandler};
 pub use crate::collection::LogPage;
 pub use crate::collection::page::{answer_page, as_stream};
 pub use crate::entity::{Entity, Handlers, KeptHandlers, Keyed, Object, Service, Workflow};
@@ -240,12 +241,11 @@ pub fn documentation(text: &str) -> Option<String> {
 /// outside a handler, because the program's code fixes its names.
 pub fn typed_request<C: Caller, T, E>(
     caller: C,
-    service: &'static str,
     key: Option<String>,
-    handler: &'static str,
+    typed: &'static TypedHandler,
 ) -> Request<C, T, E> {
-    let mut request = Request::new(caller, service, key, handler, None::<&()>);
-    request.is_typed = true;
+    let mut request = Request::new(caller, typed.service, key, typed.handler, None::<&()>);
+    request.typed = TypedHandlers::one(typed);
     request
 }
 

@@ -52,14 +52,18 @@ fn mentions_c(handler: &HandlerMethod) -> bool {
 
 fn method(handler: &HandlerMethod, caller: &TokenStream) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
-    let HandlerMethod { ident, name, docs, entity, signature, conditions, .. } = handler;
+    let HandlerMethod { ident, name, docs, entity, signature, options, conditions, .. } = handler;
+    let is_marked_private = options.private;
     // No local variables: they could shadow the parameter.
     let request = quote! {
         #support::typed_request(
             ::core::clone::Clone::clone(&self.caller),
-            <#entity as #support::Entity>::NAME,
             ::core::clone::Clone::clone(&self.key),
-            #name,
+            &#support::TypedHandler {
+                service: <#entity as #support::Entity>::NAME,
+                handler: #name,
+                is_marked_private: #is_marked_private,
+            },
         )
     };
     let (parameter, request) = match &signature.argument {

@@ -1,7 +1,5 @@
 //! Which clients inside the process reach private handlers.
 
-use std::fmt::Debug;
-
 use abide::client::Request;
 use abide::prelude::*;
 use abide::testing::World;
@@ -57,14 +55,27 @@ impl Audit {
     }
 }
 
-fn registry() -> Registry {
-    Registry::builder().bind::<Safe>().bind::<Audit>().build()
+#[object(private)]
+struct Tray {
+    items: Log<u32>,
 }
 
-#[track_caller]
-fn assert_not_found<T: Debug, E: Debug>(result: Result<T, CallError<E>>) {
-    let error = result.unwrap_err();
-    assert!(matches!(error, CallError::NotFound { .. }), "{error:?}");
+#[handlers]
+impl Tray {
+    fn add(&mut self, _cx: &mut Turn, item: u32) {
+        self.items.push(item);
+    }
+
+    fn items(&self, _cx: &Read) -> &Log<u32> {
+        &self.items
+    }
+
+    #[handler(private)]
+    fn mark(&mut self, _cx: &mut Turn) {}
+}
+
+fn registry() -> Registry {
+    Registry::builder().bind::<Safe>().bind::<Audit>().bind::<Tray>().build()
 }
 
 #[test]
@@ -99,11 +110,16 @@ fn untyped_request_for_private_handler_is_refused() {
 
         // A typed neighbour lends no access.
         assert_fails(client.batch((b.knock(), raw("deposit"))).await.1, NOT_PUBLIC);
-        assert_fails(client.batch((a.deposit(1), raw("deposit"))).send().await.remove(1), NOT_PUBLIC);
+        for name in ["deposit", "put"] {
+            assert_fails(client.batch((a.deposit(0), raw(name))).send().await.remove(1), NOT_PUBLIC);
+            assert_fails(client.transaction((b.deposit(0), raw(name))).await, NOT_PUBLIC);
+        }
         assert_fails(client.transaction((b.knock(), raw("deposit"))).await, NOT_PUBLIC);
-        let part = |key| json!({ "service": "Safe", "key": key, "handler": "deposit", "input": 1 });
+        let part = |key| json!({ "service": "Safe", "key": key, "handler": "put", "input": 1 });
         let parts = [part("a"), part("b")];
         assert_fails(client.call_raw(transaction::SERVICE, None, transaction::HANDLER, &parts).await, NOT_PUBLIC);
+        let untyped = client.call_raw(transaction::SERVICE, None, transaction::HANDLER, &parts);
+        assert_fails(client.batch((a.deposit(0), untyped)).await.1, NOT_PUBLIC);
 
         // Neither does the caller of a typed client.
         let log: Request<_, abide::LogPage<u32>, abide::NoError> =
@@ -123,45 +139,63 @@ async fn assert_caller_is_kept_out(client: Client) {
     assert_fails(a.coins().watch().next().await.unwrap(), NOT_PUBLIC);
     assert_fails(a.deposits(0).follow().next().await.unwrap(), NOT_PUBLIC);
     assert_fails(ada.call_raw("Safe", Some("a"), "deposit", &1).await, NOT_PUBLIC);
-    assert_fails(ada.workflow::<Audit>("a").run().send().await, NOT_PUBLIC);
+    assert_fails(ada.object::<Tray>("a").mark().await, NOT_PUBLIC);
+    assert_fails(ada.call_raw("Tray", Some("a"), "add", &1).await, NOT_PUBLIC);
+    let mixed = (ada.object::<Tray>("a").add(1), ada.call_raw("Tray", Some("b"), "add", &1));
+    assert_fails(ada.batch(mixed).await.1, NOT_PUBLIC);
     assert_fails(ada.batch((b.knock(), a.deposit(1))).await.1, NOT_PUBLIC);
     assert_fails(ada.transaction((b.knock(), a.deposit(1))).await, NOT_PUBLIC);
     assert_fails(client.batch(vec![a.deposit(1)]).await.remove(0), "another caller");
     assert_fails(client.transaction((b.knock(), a.deposit(1))).await, "another caller");
 
-    let [a, b] = ["a", "b"].map(|key| client.object::<Safe>(key));
-    assert_eq!(a.coins().await, Ok(0));
-    let finished = [
-        a.deposit(1).idempotency_key("one").send().await.unwrap().id,
-        client.transaction((a.knock(), b.deposit(1))).idempotency_key("one").send().await.unwrap().id,
-        client.transaction((a.deposit(1), b.knock())).idempotency_key("two").send().await.unwrap().id,
-    ];
-    for id in finished {
-        client.invocation(id).attach::<serde_json::Value>().await.unwrap();
-        assert_not_found(ada.invocation(id).attach::<serde_json::Value>().await);
-        assert_not_found(ada.invocation(id).output::<serde_json::Value>().await);
-    }
-    let public = a.knock().idempotency_key("one").send().await.unwrap().id;
-    ada.invocation(public).attach::<()>().await.unwrap();
+    assert_eq!(client.object::<Safe>("a").coins().await, Ok(0));
+}
+
+#[test]
+fn caller_on_a_node_reaches_no_private_handler() {
+    Trio::run(registry(), async |trio| assert_caller_is_kept_out(trio.client(2).await).await);
+}
+
+#[abide::test(bind(Safe, Tray))]
+async fn caller_in_a_world_reaches_no_private_handler(world: World) {
+    assert_caller_is_kept_out(world.client()).await;
+}
+
+/// All of these requests but `follow` worked in 0.1.15.
+async fn assert_private_types_are_reached(client: Client) {
+    let [a, b] = ["a", "b"].map(|key| client.object::<Tray>(key));
+    assert_eq!(a.add(1).await, Ok(()));
+    let sent = a.add(2).idempotency_key("two").send().await.unwrap();
+    client.invocation(sent.id).attach::<()>().await.unwrap();
+    assert_eq!(a.items(0).watch().next().await.unwrap().unwrap().entries, [1, 2]);
+    assert_eq!(a.items(1).follow().next().await, Some(Ok((1, 2))));
+    client.transaction((a.add(3), b.add(3))).await.unwrap();
+
+    let knock = || client.call_raw("Safe", Some("a"), "knock", &());
+    assert_eq!(client.batch((a.add(4), knock())).await, (Ok(()), Ok(json!(null))));
+    client.transaction((a.add(5), knock())).await.unwrap();
 
     client.workflow::<Audit>("a").run().send().await.unwrap();
-    let audit = ada.workflow_handle::<Audit>("a");
-    assert_not_found(audit.signal("code", &1).await);
-    assert_not_found(audit.cancel().await);
-    assert_not_found(audit.kill().await);
     let audit = client.workflow_handle::<Audit>("a");
     audit.signal("code", &2).await.unwrap();
     assert_eq!(audit.attach::<u32>().await.unwrap(), 2);
 }
 
 #[test]
-fn caller_on_a_node_reaches_no_private_handler_or_invocation() {
-    Trio::run(registry(), async |trio| assert_caller_is_kept_out(trio.client(2).await).await);
+fn typed_request_of_a_caller_on_a_node_reaches_private_type() {
+    Trio::run(registry(), async |trio| {
+        assert_private_types_are_reached(trio.client(2).await.acting_as("ada", &[]).unwrap()).await;
+    });
 }
 
-#[abide::test(bind(Safe, Audit))]
-async fn caller_in_a_world_reaches_no_private_handler_or_invocation(world: World) {
-    assert_caller_is_kept_out(world.client()).await;
+#[test]
+fn typed_request_of_trusted_client_reaches_private_type() {
+    Trio::run(registry(), async |trio| assert_private_types_are_reached(trio.client(2).await).await);
+}
+
+#[abide::test(bind(Safe, Audit, Tray))]
+async fn typed_request_of_a_caller_in_a_world_reaches_private_type(world: World) {
+    assert_private_types_are_reached(world.client_as("ada", &[])).await;
 }
 
 #[tokio::test]

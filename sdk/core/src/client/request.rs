@@ -10,7 +10,7 @@ use abide_model::transaction;
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::TurnCaller;
+use super::{TurnCaller, TypedHandlers};
 use crate::turn::OutgoingSend;
 use crate::wire::{self, Encoded};
 
@@ -36,9 +36,7 @@ pub struct Request<C, T, E> {
     pub(crate) input: Result<Encoded, String>,
     pub(crate) idempotency_key: Option<String>,
     pub(crate) headers: Vec<Header>,
-    /// Whether a typed client named the handler, or all handlers of a transaction. No input can set this mark, which a
-    /// header could not guarantee.
-    pub(crate) is_typed: bool,
+    pub(crate) typed: TypedHandlers,
     result: PhantomData<fn() -> (T, E)>,
 }
 
@@ -60,7 +58,8 @@ impl<C: Caller, T, E> Request<C, T, E> {
     ) -> Self {
         let input = argument.map_or_else(|| Ok(Encoded::default()), Encoded::new);
         let target = RequestTarget { service: service.into(), key, handler: handler.into() };
-        Self { caller, target, input, idempotency_key: None, headers: Vec::new(), is_typed: false, result: PhantomData }
+        let typed = TypedHandlers::default();
+        Self { caller, target, input, idempotency_key: None, headers: Vec::new(), typed, result: PhantomData }
     }
 
     /// Deduplicates requests with this key for as long as the result is retained.
@@ -99,8 +98,8 @@ impl<C: Caller, T, E> Request<C, T, E> {
 
 impl<C, T, E> Request<C, T, E> {
     pub(super) fn untyped<Other>(self) -> Request<C, (), Other> {
-        let Self { caller, target, input, idempotency_key, headers, is_typed, result: _ } = self;
-        Request { caller, target, input, idempotency_key, headers, is_typed, result: PhantomData }
+        let Self { caller, target, input, idempotency_key, headers, typed, result: _ } = self;
+        Request { caller, target, input, idempotency_key, headers, typed, result: PhantomData }
     }
 }
 

@@ -195,9 +195,10 @@ pub trait Transport: Send + Sync + 'static {
         None
     }
 
-    /// Returns the transport for the requests of typed clients, if they may also reach private handlers.
+    /// Returns the transport for requests whose `typed` handlers may be private, if it differs from this one.
     #[doc(hidden)]
-    fn for_typed_requests(&self) -> Option<Arc<dyn Transport>> {
+    fn for_typed_requests(&self, typed: super::TypedHandlers) -> Option<Arc<dyn Transport>> {
+        drop(typed);
         None
     }
 
