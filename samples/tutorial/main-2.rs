@@ -4,13 +4,12 @@ mod tab;
 mod tests;
 mod till;
 
-use card::{Card, CardReader};
+use card::Card;
 use tab::Tab;
 use till::Till;
 
 fn server() -> abide::ServerBuilder {
-    let reader = CardReader { file: "card.txt".into() };
-    abide::Server::builder().bind::<Tab>().bind::<Till>().bind::<Card>().provide(reader)
+    abide::Server::builder().bind::<Tab>().bind::<Till>().bind_with(|| Card::new("card.txt".into()))
 }
 
 fn main() -> std::process::ExitCode {

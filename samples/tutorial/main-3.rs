@@ -5,7 +5,7 @@ mod tab;
 mod tests;
 mod till;
 
-use card::{Card, CardReader};
+use card::Card;
 use tab::Tab;
 use till::Till;
 
@@ -13,8 +13,7 @@ fn server() -> abide::ServerBuilder {
     abide::Server::builder()
         .bind::<Tab>()
         .bind::<Till>()
-        .bind::<Card>()
-        .provide(CardReader { file: "card.txt".into() })
+        .bind_with(|| Card::new("card.txt".into()))
         .schedule(closing::closing())
 }
 

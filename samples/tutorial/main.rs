@@ -6,7 +6,7 @@ mod tab;
 mod tests;
 mod till;
 
-use card::{Card, CardReader};
+use card::Card;
 use room::Room;
 use tab::Tab;
 use till::Till;
@@ -16,8 +16,7 @@ fn server() -> abide::ServerBuilder {
         .bind::<Room>()
         .bind::<Tab>()
         .bind::<Till>()
-        .bind::<Card>()
-        .provide(CardReader { file: "card.txt".into() })
+        .bind_with(|| Card::new("card.txt".into()))
         .schedule(closing::closing())
 }
 

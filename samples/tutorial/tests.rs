@@ -4,11 +4,12 @@ use std::path::Path;
 use abide::prelude::*;
 use abide::testing::{World, WorldBuilder, crash_at_every_commit};
 
-use super::card::CardReader;
+use super::card::Card;
 use super::tab::{Item, Tab};
 
 fn cafe(file: &Path) -> WorldBuilder {
-    super::server().into_world().provide(CardReader { file: file.to_owned() })
+    let file = file.to_owned();
+    super::server().into_world().bind_with(move || Card::new(file.clone()))
 }
 
 async fn a_table_pays(world: World, file: &Path) {

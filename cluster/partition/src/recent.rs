@@ -162,7 +162,7 @@ mod tests {
     }
 
     fn outcome(bytes: usize) -> Outcome {
-        Outcome::success(Bytes::from(vec![0; bytes]))
+        Outcome { kind: Some(OutcomeKind::Success(Bytes::from(vec![0; bytes]))), owner: None }
     }
 
     fn created(n: u128) -> Effect {

@@ -1,5 +1,7 @@
 //! The assistant. Each answer is a workflow that streams the model's words while the model writes.
 
+use std::sync::Arc;
+
 use abide::Log;
 use abide::prelude::*;
 use schemars::JsonSchema;
@@ -14,7 +16,8 @@ const ATTEMPTS_MAX: u32 = 10;
 #[workflow(authorize = access::owner_or_agent)]
 pub struct Answer {
     events: Log<AnswerEvent>,
-    model: abide::Provided<Model>,
+    #[serde(skip)]
+    pub(super) model: Arc<Model>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,7 +39,7 @@ pub enum AnswerEvent {
 impl Answer {
     #[handler(private, journal_retention = "1d")]
     async fn run(&mut self, cx: &mut Flow, question: Question) -> Result<(), Terminal> {
-        let model = self.model.clone();
+        let model = Arc::clone(&self.model);
         let Question { ticket, text, has_refund } = question;
         let written = cx
             .run_streaming("model", &mut self.events, AnswerEvent::Discard, |output| async move {

@@ -1,8 +1,5 @@
 //! Named timers, for turns and flows.
 
-#[cfg(feature = "cron")]
-mod cron;
-
 use std::time::Duration;
 
 use abide_model::id::{InvocationId, Millis};

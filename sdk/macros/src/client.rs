@@ -53,17 +53,14 @@ fn mentions_c(handler: &HandlerMethod) -> bool {
 fn method(handler: &HandlerMethod, caller: &TokenStream) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
     let HandlerMethod { ident, name, docs, entity, signature, options, conditions, .. } = handler;
-    let is_marked_private = options.private;
     // No local variables: they could shadow the parameter.
     let request = quote! {
-        #support::typed_request(
+        #support::Request::new(
             ::core::clone::Clone::clone(&self.caller),
+            <#entity as #support::Entity>::NAME,
             ::core::clone::Clone::clone(&self.key),
-            &#support::TypedHandler {
-                service: <#entity as #support::Entity>::NAME,
-                handler: #name,
-                is_marked_private: #is_marked_private,
-            },
+            #name,
+            ::core::option::Option::None::<&()>,
         )
     };
     let (parameter, request) = match &signature.argument {
@@ -91,11 +88,12 @@ fn method(handler: &HandlerMethod, caller: &TokenStream) -> TokenStream {
             (quote!(<#whole as #support::Fallible>::Value), quote!(<#whole as #support::Fallible>::Error))
         }
     };
+    let inside = options.private.then(|| quote!(where #caller: #support::InsideCaller));
     let docs = if docs.is_empty() { format!("Requests `{name}`.", name = name.value()) } else { docs.clone() };
     quote! {
         #[doc = #docs]
         #(#[cfg(#conditions)])*
-        pub fn #ident(#receiver #parameter) -> #support::Request<#caller, #value, #error> {
+        pub fn #ident(#receiver #parameter) -> #support::Request<#caller, #value, #error> #inside {
             #request
         }
     }
