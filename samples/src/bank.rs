@@ -14,27 +14,20 @@ pub struct Account {
 }
 
 /// A refused request. The account is unchanged.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, HandlerError)]
 pub enum BankError {
     #[error("the amount must be positive, not {0}")]
+    #[code(400)]
     NotPositive(i64),
     #[error("the balance is {balance}, less than {amount}")]
+    #[code(409)]
     InsufficientFunds { balance: i64, amount: i64 },
     /// The balance would overflow.
     #[error("the balance would be too large")]
+    #[code(400)]
     TooMuch,
     #[error(transparent)]
-    Terminal(#[from] Terminal),
-}
-
-impl HandlerError for BankError {
-    fn code(&self) -> u16 {
-        match self {
-            Self::NotPositive(_) | Self::TooMuch => 400,
-            Self::InsufficientFunds { .. } => 409,
-            Self::Terminal(terminal) => terminal.code,
-        }
-    }
+    Terminal(Terminal),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

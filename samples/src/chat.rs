@@ -42,21 +42,14 @@ pub struct Say {
     pub text: String,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, HandlerError)]
 pub enum RoomError {
     #[error("the room has {MEMBERS_MAX} members, which is the most there can be")]
+    #[code(409)]
     Full,
     #[error("{0} is not in the room")]
+    #[code(403)]
     NotAMember(String),
-}
-
-impl HandlerError for RoomError {
-    fn code(&self) -> u16 {
-        match self {
-            Self::Full => 409,
-            Self::NotAMember(_) => 403,
-        }
-    }
 }
 
 #[handlers]

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use abide::{Server, ServerBuilder};
 
 pub use order::{Cart, CheckoutError, Confirmation, Line, Order, Status};
+use payments::Provider;
 pub use payments::{Charge, PaymentError, Payments, Receipt};
 pub use stock::{Delivery, Levels, Reservation, Stock, StockError};
 
@@ -17,5 +18,5 @@ pub use stock::{Delivery, Levels, Reservation, Stock, StockError};
 /// cents.
 #[must_use]
 pub fn server(book: PathBuf, limit: u64) -> ServerBuilder {
-    Server::builder().bind::<Stock>().bind::<Order>().bind_with(move || Payments::new(book.clone(), limit))
+    Server::builder().bind::<Stock>().bind::<Order>().bind::<Payments>().provide(Provider { book, limit })
 }

@@ -19,7 +19,6 @@ mod ticket;
 mod web;
 
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use abide::{Server, ServerBuilder};
 
@@ -32,11 +31,11 @@ pub use self::ticket::{Author, Refund, RefundStatus, Ticket, TicketMessage, Tick
 /// Returns the sample's bindings and its web page.
 #[must_use]
 pub fn server() -> ServerBuilder {
-    let model = Arc::new(Model::default());
     Server::builder()
         .bind::<Customer>()
         .bind::<Ticket>()
-        .bind_prepared::<Answer>(move |answer| answer.model = Arc::clone(&model))
+        .bind::<Answer>()
+        .provide(Model::default())
         .router(|_| web::router())
 }
 

@@ -25,22 +25,15 @@ pub struct Reminder {
     pub in_seconds: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, HandlerError)]
 pub enum ReminderError {
     #[error("there are {OPEN_MAX} open reminders already")]
+    #[code(409)]
     TooMany,
     /// The reminder has fired, was dropped or never existed.
     #[error("there is no open reminder {0}")]
+    #[code(404)]
     Unknown(u64),
-}
-
-impl HandlerError for ReminderError {
-    fn code(&self) -> u16 {
-        match self {
-            Self::TooMany => 409,
-            Self::Unknown(_) => 404,
-        }
-    }
 }
 
 #[handlers]

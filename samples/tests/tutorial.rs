@@ -62,10 +62,8 @@ fn tutorial_code_blocks_match_files() {
 fn crash_test_finds_double_charge() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("card.txt");
-    let build = || {
-        let file = file.clone();
-        World::builder().bind_with(move || mistaken::Card::new(file.clone())).seed(1)
-    };
+    let build =
+        || World::builder().bind::<mistaken::Card>().provide(mistaken::CardReader { file: file.clone() }).seed(1);
     let test = async |world: World| {
         let _ = std::fs::remove_file(&file);
         world.client().call_raw("Card", None, "charge", &650).await.unwrap();

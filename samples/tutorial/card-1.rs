@@ -6,16 +6,11 @@ use std::time::SystemTime;
 use abide::prelude::*;
 
 /// An external card terminal. Each charge is a line in a file, which no crash undoes.
-#[service]
-pub struct Card {
-    file: PathBuf,
+pub struct CardReader {
+    pub file: PathBuf,
 }
 
-impl Card {
-    pub fn new(file: PathBuf) -> Self {
-        Self { file }
-    }
-
+impl CardReader {
     /// Records a charge, unless its receipt number is already known.
     fn take(&self, receipt: &str, cents: u64) -> io::Result<()> {
         if fs::read_to_string(&self.file).unwrap_or_default().contains(receipt) {
@@ -26,6 +21,11 @@ impl Card {
     }
 }
 
+#[service]
+pub struct Card {
+    reader: abide::Provided<CardReader>,
+}
+
 #[handlers]
 impl Card {
     /// Charges the card and returns the receipt number.
@@ -34,7 +34,7 @@ impl Card {
         cx.run("charge", || async {
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
             let receipt = format!("receipt-{}", now.as_nanos());
-            self.take(&receipt, cents)?;
+            self.reader.take(&receipt, cents)?;
             Ok(receipt)
         })
         .await

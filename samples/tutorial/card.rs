@@ -5,16 +5,11 @@ use std::path::PathBuf;
 use abide::prelude::*;
 
 /// An external card terminal. Each charge is a line in a file, which no crash undoes.
-#[service]
-pub struct Card {
-    file: PathBuf,
+pub struct CardReader {
+    pub file: PathBuf,
 }
 
-impl Card {
-    pub fn new(file: PathBuf) -> Self {
-        Self { file }
-    }
-
+impl CardReader {
     /// Records a charge, unless its receipt number is already known.
     fn take(&self, receipt: &str, cents: u64) -> io::Result<()> {
         if fs::read_to_string(&self.file).unwrap_or_default().contains(receipt) {
@@ -25,13 +20,18 @@ impl Card {
     }
 }
 
+#[service]
+pub struct Card {
+    reader: abide::Provided<CardReader>,
+}
+
 #[handlers]
 impl Card {
     /// Charges the card and returns the receipt number.
     #[handler(private, journal_retention = "1d")]
     async fn charge(&self, cx: &mut Flow, cents: u64) -> Result<String, Terminal> {
         let receipt = format!("receipt-{}", cx.id());
-        cx.run("charge", || async { Ok(self.take(&receipt, cents)?) }).await?;
+        cx.run("charge", || async { Ok(self.reader.take(&receipt, cents)?) }).await?;
         Ok(receipt)
     }
 }

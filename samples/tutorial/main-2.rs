@@ -4,12 +4,13 @@ mod tab;
 mod tests;
 mod till;
 
-use card::Card;
+use card::{Card, CardReader};
 use tab::Tab;
 use till::Till;
 
 fn server() -> abide::ServerBuilder {
-    abide::Server::builder().bind::<Tab>().bind::<Till>().bind_with(|| Card::new("card.txt".into()))
+    let reader = CardReader { file: "card.txt".into() };
+    abide::Server::builder().bind::<Tab>().bind::<Till>().bind::<Card>().provide(reader)
 }
 
 fn main() -> std::process::ExitCode {

@@ -5,7 +5,7 @@ mod tab;
 mod tests;
 mod till;
 
-use card::Card;
+use card::{Card, CardReader};
 use tab::Tab;
 use till::Till;
 
@@ -13,7 +13,8 @@ fn server() -> abide::ServerBuilder {
     abide::Server::builder()
         .bind::<Tab>()
         .bind::<Till>()
-        .bind_with(|| Card::new("card.txt".into()))
+        .bind::<Card>()
+        .provide(CardReader { file: "card.txt".into() })
         .schedule(closing::closing())
 }
 

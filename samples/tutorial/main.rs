@@ -6,7 +6,7 @@ mod tab;
 mod tests;
 mod till;
 
-use card::Card;
+use card::{Card, CardReader};
 use room::Room;
 use tab::Tab;
 use till::Till;
@@ -16,7 +16,8 @@ fn server() -> abide::ServerBuilder {
         .bind::<Room>()
         .bind::<Tab>()
         .bind::<Till>()
-        .bind_with(|| Card::new("card.txt".into()))
+        .bind::<Card>()
+        .provide(CardReader { file: "card.txt".into() })
         .schedule(closing::closing())
 }
 

@@ -4,12 +4,11 @@ use std::path::Path;
 use abide::prelude::*;
 use abide::testing::{World, WorldBuilder, crash_at_every_commit};
 
-use super::card::Card;
+use super::card::CardReader;
 use super::tab::{Item, Tab};
 
 fn cafe(file: &Path) -> WorldBuilder {
-    let file = file.to_owned();
-    super::server().into_world().bind_with(move || Card::new(file.clone()))
+    super::server().into_world().provide(CardReader { file: file.to_owned() })
 }
 
 async fn a_table_pays(world: World, file: &Path) {

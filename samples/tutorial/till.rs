@@ -9,7 +9,7 @@ pub struct Till {
 
 #[handlers]
 impl Till {
-    /// Only other handlers may call it.
+    /// Only the program itself may call it.
     #[handler(private)]
     fn take(&mut self, _cx: &mut Turn, cents: u64) {
         self.today += cents;

@@ -3,6 +3,7 @@
 pub(crate) mod accept;
 pub(crate) mod away;
 pub(crate) mod caller;
+pub(crate) mod cancelled;
 pub(crate) mod claim;
 pub(crate) mod collection;
 pub(crate) mod complete;

@@ -477,17 +477,21 @@ pub struct Outcome {
     /// Set if the handler authorizes or has read its caller. Since [`crate::level::AUTHORIZATION`].
     #[prost(message, optional, boxed, tag = "70")]
     pub owner: Option<Box<ResultOwner>>,
+    /// Whether the failure is a flow's own wording of the cancellation that it received. Since
+    /// [`crate::level::RECEIVED_CANCELS`].
+    #[prost(bool, tag = "71")]
+    pub is_reworded_cancellation: bool,
 }
 
 impl Outcome {
     #[must_use]
     pub fn success(value: Bytes) -> Self {
-        Self { kind: Some(OutcomeKind::Success(value)), owner: None }
+        Self { kind: Some(OutcomeKind::Success(value)), owner: None, is_reworded_cancellation: false }
     }
 
     #[must_use]
     pub fn failure(failure: Failure) -> Self {
-        Self { kind: Some(OutcomeKind::Failure(failure)), owner: None }
+        Self { kind: Some(OutcomeKind::Failure(failure)), owner: None, is_reworded_cancellation: false }
     }
 
     #[must_use]
@@ -504,10 +508,18 @@ impl Outcome {
         !matches!(failure.code, 400..=407 | 409..=499)
     }
 
-    /// Returns whether this is the failure of a cancellation. The machine and the SDKs spell its message differently.
+    /// Returns whether the invocation counts as cancelled instead of failed.
     #[inline]
     #[must_use]
     pub fn is_cancellation(&self) -> bool {
+        self.is_reworded_cancellation || self.is_bare_cancellation()
+    }
+
+    /// Returns whether the failure has only the code and the word of a cancellation. The machine and the SDKs spell that
+    /// word differently.
+    #[inline]
+    #[must_use]
+    pub fn is_bare_cancellation(&self) -> bool {
         let Some(OutcomeKind::Failure(failure)) = &self.kind else { return false };
         failure.code == u32::from(CANCELLED.0)
             && ["cancelled", "canceled"].iter().any(|word| failure.message.eq_ignore_ascii_case(word))

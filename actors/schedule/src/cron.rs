@@ -9,6 +9,7 @@ mod fields;
 use std::fmt;
 
 use abide_model::id::Millis;
+use abide_model::limits::SCHEDULE_LATE_MS;
 use jiff::civil::DateTime;
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 use jiff::{SignedDuration, Timestamp};
@@ -67,6 +68,18 @@ impl Cron {
     pub fn next_after(&self, after: Millis) -> Option<Millis> {
         let next = self.next(to_timestamp(after)?)?;
         u64::try_from(next.as_millisecond()).ok().map(Millis)
+    }
+
+    /// Returns the time that follows the run for `due`, which was computed with the zone's `offset` and runs at `now`.
+    ///
+    /// The result is after `due` even if the clock is behind, and no local time repeats if the zone's rules have
+    /// changed. A run that is more than [`SCHEDULE_LATE_MS`] late stands for all times up to `now`.
+    #[must_use]
+    pub fn next_after_run(&self, due: Millis, offset: i32, now: Millis) -> Option<Millis> {
+        let is_late = due.plus(SCHEDULE_LATE_MS) < now;
+        let covered = if is_late { now } else { due };
+        let moved = if self.follows_elapsed_time() { None } else { self.moved(due, offset) };
+        self.next_after(moved.map_or(covered, |moved| moved.max(covered)))
     }
 
     /// Returns the zone's offset from UTC at `time`, in seconds.

@@ -1,10 +1,12 @@
 //! The client inside the process: typed clients of the SDK over the engine, without HTTP.
 
 mod batch;
+mod private;
 mod query;
 
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use abide_api::Identity;
 use abide_host::Refusal;
@@ -16,12 +18,12 @@ use abide_model::index::IndexQuery;
 use abide_model::protocol::caller;
 use abide_sdk::client::{
     Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, SignalResult, Start, Stop, Transport,
-    TransportError,
+    TransportError, TypedHandlers,
 };
 use bytes::Bytes;
 use futures_util::stream;
 
-use crate::engine::{Delivery, Engine, Order, QueryCaller, Requester};
+use crate::engine::{Delivery, Engine, Order, QueryCaller, Requester, Subscription};
 use crate::request::client_error::refused;
 use crate::request::{EngineError, InvokeRequest, permission};
 
@@ -30,16 +32,21 @@ pub struct LocalTransport {
     engine: Engine,
     /// The caller that this client acts as. Without one, it is trusted.
     pub(crate) caller: Option<Identity>,
+    /// The handlers that the program's code names in the requests.
+    pub(crate) typed: TypedHandlers,
+    /// Whether no name comes from outside the program.
+    trusts_names: bool,
 }
 
 impl LocalTransport {
     #[must_use]
     pub fn new(engine: Engine) -> Self {
-        Self { engine, caller: None }
+        Self { engine, caller: None, typed: TypedHandlers::default(), trusts_names: false }
     }
 
-    /// Refuses a caller that lacks the role or claim that the ingress would require.
+    /// Refuses a private handler, and a caller that lacks the role or claim that the ingress would require.
     fn check_requirement(&self, request: &OutgoingRequest) -> Result<(), TransportError> {
+        self.check_private(request)?;
         let Some(caller) = &self.caller else { return Ok(()) };
         let OutgoingRequest { service, handler, input, .. } = request;
         permission::check_role(caller)
@@ -66,6 +73,33 @@ impl LocalTransport {
 
     fn query_caller(&self) -> QueryCaller {
         self.caller.clone().map_or(QueryCaller::Trusted, |identity| QueryCaller::Outside(Some(identity)))
+    }
+
+    /// Yields the results of a watch. `prepare` runs whenever the reader asks for the next one.
+    fn subscribe(
+        &self,
+        request: OutgoingRequest,
+        prepare: impl Fn(&mut Subscription) + Send + 'static,
+    ) -> BoxStream<Result<Bytes, TransportError>> {
+        if let Err(refusal) = self.check_requirement(&request) {
+            return Box::pin(stream::iter([Err(refusal)]));
+        }
+        let subscription = match self.engine.watch(self.untraced(request)) {
+            Ok(subscription) => subscription,
+            Err(error) => return Box::pin(stream::iter([Err(refused(None, error))])),
+        };
+        Box::pin(stream::unfold(Some(subscription), move |mut subscription| {
+            if let Some(subscription) = &mut subscription {
+                prepare(subscription);
+            }
+            async {
+                let mut subscription = subscription?;
+                Some(match subscription.next().await {
+                    Ok(outcome) => (result(outcome), Some(subscription)),
+                    Err(refusal) => (Err(refused(None, refusal.into())), None),
+                })
+            }
+        }))
     }
 
     fn request(&self, request: OutgoingRequest) -> InvokeRequest {
@@ -215,24 +249,20 @@ impl Transport for LocalTransport {
     }
 
     fn acting_as(&self, name: &str, claims: &[&str]) -> Result<Arc<dyn Transport>, TransportError> {
-        Ok(Arc::new(Self { engine: self.engine.clone(), caller: Some(permission::vouched_identity(name, claims)) }))
+        let caller = Some(permission::vouched_identity(name, claims));
+        Ok(Arc::new(Self { caller, ..Self::new(self.engine.clone()) }))
+    }
+
+    fn for_typed_requests(&self, typed: TypedHandlers) -> Option<Arc<dyn Transport>> {
+        Some(Arc::new(Self { typed, ..self.clone() }))
     }
 
     fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {
-        if let Err(refusal) = self.check_requirement(&request) {
-            return Box::pin(stream::iter([Err(refusal)]));
-        }
-        let subscription = match self.engine.watch(self.untraced(request)) {
-            Ok(subscription) => subscription,
-            Err(error) => return Box::pin(stream::iter([Err(refused(None, error))])),
-        };
-        Box::pin(stream::unfold(Some(subscription), |subscription| async {
-            let mut subscription = subscription?;
-            Some(match subscription.next().await {
-                Ok(outcome) => (result(outcome), Some(subscription)),
-                Err(refusal) => (Err(refused(None, refusal.into())), None),
-            })
-        }))
+        self.subscribe(request, |_| {})
+    }
+
+    fn follow_log(&self, request: OutgoingRequest, next: Arc<AtomicU64>) -> BoxStream<Result<Bytes, TransportError>> {
+        self.subscribe(request, move |pages| pages.set_input(next.load(Ordering::Relaxed).to_string().into()))
     }
 }
 

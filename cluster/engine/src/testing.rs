@@ -110,6 +110,8 @@ struct Crash {
 #[must_use = "a world begins with `run`"]
 pub struct WorldBuilder {
     registry: RegistryBuilder,
+    /// Whether the bindings come from a server, and so may hold its real dependencies.
+    is_from_server: bool,
     schedules: Vec<Schedule>,
     partitions: u32,
     threads: usize,
@@ -127,12 +129,23 @@ impl WorldBuilder {
     /// Creates a builder with the bindings of a server.
     #[doc(hidden)]
     pub fn with_bindings(registry: RegistryBuilder, schedules: Vec<Schedule>) -> Self {
-        Self { registry, schedules, ..Self::default() }
+        Self { registry, schedules, is_from_server: true, ..Self::default() }
     }
 
     /// Binds an object or a service.
     pub fn bind<T: Handlers>(mut self) -> Self {
         self.registry = self.registry.bind::<T>();
+        self
+    }
+
+    /// Provides a dependency to all fields of type [`abide::Provided<T>`](abide_sdk::Provided), and replaces an earlier
+    /// `T`. For a trait object, name the field's type: `provide::<Arc<dyn Bank>>(Arc::new(fake))`.
+    ///
+    /// The world panics at its start if a field has no value. After `into_world`, it also panics if no bound type uses
+    /// `T`, because the test would then reach the real dependency.
+    pub fn provide<T: Send + Sync + 'static>(mut self, value: T) -> Self {
+        self.registry =
+            if self.is_from_server { self.registry.__provide_double(value) } else { self.registry.provide(value) };
         self
     }
 
@@ -283,6 +296,7 @@ impl Default for WorldBuilder {
     fn default() -> Self {
         Self {
             registry: Registry::builder(),
+            is_from_server: false,
             schedules: Vec::new(),
             partitions: 4,
             threads: 2,
@@ -354,7 +368,7 @@ impl World {
     }
 
     fn client_of(&self, caller: Option<Identity>) -> Client {
-        Client::new(Arc::new(WorldTransport { shared: Arc::clone(&self.inner.shared), caller }))
+        Client::new(Arc::new(WorldTransport::new(&self.inner.shared, caller)))
     }
 
     /// Advances virtual time by `span` and runs all work that becomes due, in order. The resolution is 1 ms.

@@ -162,7 +162,7 @@ mod tests {
     }
 
     fn outcome(bytes: usize) -> Outcome {
-        Outcome { kind: Some(OutcomeKind::Success(Bytes::from(vec![0; bytes]))), owner: None }
+        Outcome::success(Bytes::from(vec![0; bytes]))
     }
 
     fn created(n: u128) -> Effect {

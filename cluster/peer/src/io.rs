@@ -26,6 +26,16 @@ pub(crate) fn configure(tcp: &TcpStream) -> io::Result<()> {
     tcp.set_nodelay(true)
 }
 
+/// Makes TCP probe the other end after `silence`. The connection fails if that end stays silent for as long again.
+///
+/// # Errors
+/// Fails if the operating system lacks the options.
+pub fn probe_when_silent(tcp: &TcpStream, silence: std::time::Duration) -> io::Result<()> {
+    const PROBES: u32 = 4;
+    let probes = socket2::TcpKeepalive::new().with_time(silence).with_interval(silence / PROBES).with_retries(PROBES);
+    socket2::SockRef::from(tcp).set_tcp_keepalive(&probes)
+}
+
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use tokio::net::TcpSocket;

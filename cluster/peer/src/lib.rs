@@ -53,6 +53,7 @@ mod service;
 pub use bound::{Bound, RequestClass};
 pub use error::{NotSent, PeerError, RequestError, SendError};
 pub use identity::{NodeId, PeerIdentity, ProtocolRange};
+pub use io::probe_when_silent;
 pub use parts::{PartStream, StreamTruncated};
 pub use peers::{PeerStatus, Peers};
 pub use refusal::Refusal;

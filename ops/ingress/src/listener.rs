@@ -1,15 +1,19 @@
 //! A TCP listener that serves HTTP/1.1 and HTTP/2 on one port, with or without TLS, and limits the resources that a
 //! peer can hold.
 //!
-//! `pool` limits the number of connections, and `connection` their buffers and idle time.
+//! `pool` limits the number of connections, and `connection` their buffers and idle time. `socket` serves a
+//! connection after its upgrade to a WebSocket.
 
 mod activity;
 mod body;
 mod connection;
+mod frames;
 mod pool;
 mod progress;
+mod socket;
 mod stream;
 mod tls;
+mod upgrade;
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -36,6 +40,7 @@ pub(crate) use self::body::RequestBody;
 use self::connection::HttpServer;
 pub(crate) use self::connection::OpenResponse;
 use self::pool::ConnectionPool;
+pub(crate) use self::socket::SocketSlots;
 pub use self::tls::{ListenerTls, ListenerTlsError, LoadedCertificate, TlsFileFault};
 
 /// The default of [`ListenerSettings::stall_timeout`].

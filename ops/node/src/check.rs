@@ -28,6 +28,8 @@ This report calls the checked build \"new\". If you are about to roll back to it
 `Rollback` is about returning to the running build. Then skip the remedies that delete data, indexes or schedules.
 ";
 
+const SUMMARY_HINT: &str = "`--details` explains the risks and notes. If this build is older and you roll back to it, your verdict is `Deploy`.";
+
 const HIDDEN_VALUES_HINT: &str = "This report omits stored values. `--show-values` adds them.\n";
 
 /// The output of `--json`.
@@ -88,14 +90,19 @@ pub fn run(build: &NewBuild, flags: &[OsString], out: &mut dyn Write) -> u8 {
             print(&format_args!("The oldest snapshot is from {time}. Later changes are not checked.\n"));
         }
         let has_advice = !(report.is_safe() && report.notes.is_empty() && report.rollback.risks.is_empty());
+        let is_summary = safe && !flags.shows_details && !flags.shows_values;
         if has_advice {
-            print(&OLDER_BUILD_HINT);
+            print(&if is_summary { SUMMARY_HINT } else { OLDER_BUILD_HINT });
         }
         let has_stored_cause = report.findings.iter().any(|finding| finding.count > 0);
         if has_stored_cause && !flags.shows_values {
             print(&HIDDEN_VALUES_HINT);
         }
-        print(&report);
+        if is_summary {
+            print(&report.summary());
+        } else {
+            print(&report);
+        }
     }
     if safe { EXIT_SAFE } else { EXIT_FINDINGS }
 }

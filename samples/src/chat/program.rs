@@ -30,7 +30,9 @@ pub fn serve() -> ExitCode {
                 Err(error) => format!("{url} (no second port: {error}; set {PAGE_ADDRESS} to a free address)"),
             };
             format!(
-                "page     {page}\n\nOpen the page, or try:\n  \
+                "page     {page}\n\n\
+                 This sample has no login. Anyone who reaches it can read all rooms and take any name.\n\n\
+                 Open the page, or try:\n  \
                  curl {url}/Room/lobby/join --json '\"ada\"'\n  \
                  curl {url}/Room/lobby/join --json '\"bob\"'\n  \
                  curl {url}/Room/lobby/say --json '{{\"from\":\"ada\",\"text\":\"hello\"}}'\n  \

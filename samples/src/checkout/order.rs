@@ -54,33 +54,25 @@ pub struct Confirmation {
 }
 
 /// The reason that an order failed. Its steps have been undone.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, HandlerError)]
 pub enum CheckoutError {
     #[error("the cart is empty")]
+    #[code(400)]
     EmptyCart,
     /// The order number is already in use.
     #[error("this order was placed before")]
+    #[code(409)]
     PlacedBefore,
     #[error(transparent)]
+    #[code(transparent)]
     Stock(#[from] StockError),
     /// Packing timed out.
     #[error("the order could not be packed in time")]
+    #[code(504)]
     NotPacked,
     /// For example a cancellation or a declined payment (402).
     #[error(transparent)]
-    Terminal(#[from] Terminal),
-}
-
-impl HandlerError for CheckoutError {
-    fn code(&self) -> u16 {
-        match self {
-            Self::EmptyCart => 400,
-            Self::PlacedBefore => 409,
-            Self::Stock(error) => error.code(),
-            Self::NotPacked => 504,
-            Self::Terminal(terminal) => terminal.code,
-        }
-    }
+    Terminal(Terminal),
 }
 
 #[handlers]
@@ -142,10 +134,7 @@ async fn reserve(cx: &Flow, cart: &Cart, done: &mut Vec<Done>) -> Result<u64, Ch
         // Record this first, because the item may receive the message even if the call is cancelled.
         done.push(Done::Reserved { item: item.clone() });
         let wanted = Reservation { order: cx.key(), quantity: *quantity };
-        let cost = cx.object::<Stock>(item).reserve(wanted).await.map_err(|error| match error {
-            CallError::Domain(refused) => CheckoutError::Stock(refused),
-            other => CheckoutError::Terminal(other.into()),
-        })?;
+        let cost = cx.object::<Stock>(item).reserve(wanted).await?;
         total = total.checked_add(cost).ok_or(StockError::TooMuch)?;
     }
     Ok(total)

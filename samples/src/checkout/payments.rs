@@ -13,8 +13,13 @@ pub(super) const DECLINED: u16 = 402;
 /// Charges and refunds. Its handlers are private: only orders call them.
 #[service]
 pub struct Payments {
-    book: PathBuf,
-    limit: u64,
+    provider: abide::Provided<Provider>,
+}
+
+pub(super) struct Provider {
+    pub(super) book: PathBuf,
+    /// The largest accepted charge, in cents.
+    pub(super) limit: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -31,9 +36,10 @@ pub struct Receipt {
     pub amount: u64,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, HandlerError)]
 pub enum PaymentError {
     #[error("declined: {amount} cents are more than the limit of {limit}")]
+    #[code(DECLINED)]
     Declined {
         /// Requested amount in cents.
         amount: u64,
@@ -41,25 +47,10 @@ pub enum PaymentError {
         limit: u64,
     },
     #[error(transparent)]
-    Terminal(#[from] Terminal),
+    Terminal(Terminal),
 }
 
-impl HandlerError for PaymentError {
-    fn code(&self) -> u16 {
-        match self {
-            Self::Declined { .. } => DECLINED,
-            Self::Terminal(terminal) => terminal.code,
-        }
-    }
-}
-
-impl Payments {
-    /// Creates a provider that writes to `book` and declines charges above `limit` cents.
-    #[must_use]
-    pub fn new(book: PathBuf, limit: u64) -> Self {
-        Self { book, limit }
-    }
-
+impl Provider {
     /// Appends a line unless it exists. The line acts as the idempotency key that a real provider would use to
     /// deduplicate retries.
     fn enter(&self, line: &str) -> io::Result<()> {
@@ -83,11 +74,11 @@ impl Payments {
     #[handler(private, retention = "30d", journal_retention = "1d")]
     async fn charge(&self, cx: &mut Flow, charge: Charge) -> Result<Receipt, PaymentError> {
         let Charge { order, amount } = charge;
-        if amount > self.limit {
-            return Err(PaymentError::Declined { amount, limit: self.limit });
+        if amount > self.provider.limit {
+            return Err(PaymentError::Declined { amount, limit: self.provider.limit });
         }
         // An I/O error is retried; the receipt is kept.
-        let entered = cx.run("charge", || async { Ok(self.enter(&format!("charge {order} {amount}"))?) });
+        let entered = cx.run("charge", || async { Ok(self.provider.enter(&format!("charge {order} {amount}"))?) });
         entered.await?;
         Ok(Receipt { order, amount })
     }
@@ -96,6 +87,6 @@ impl Payments {
     #[handler(private, journal_retention = "1d")]
     async fn refund(&self, cx: &mut Flow, receipt: Receipt) -> Result<(), Terminal> {
         let Receipt { order, amount } = receipt;
-        cx.run("refund", || async { Ok(self.enter(&format!("refund {order} {amount}"))?) }).await
+        cx.run("refund", || async { Ok(self.provider.enter(&format!("refund {order} {amount}"))?) }).await
     }
 }

@@ -34,24 +34,18 @@ pub struct Levels {
     pub reserved: u32,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, HandlerError)]
 pub enum StockError {
     #[error("the quantity must be at least 1")]
+    #[code(400)]
     NoQuantity,
     #[error("only {available} of `{item}` are left, {wanted} are wanted")]
+    #[code(409)]
     SoldOut { item: String, available: u32, wanted: u32 },
     /// A quantity or price would overflow.
     #[error("that is more than can be counted")]
+    #[code(400)]
     TooMuch,
-}
-
-impl HandlerError for StockError {
-    fn code(&self) -> u16 {
-        match self {
-            Self::NoQuantity | Self::TooMuch => 400,
-            Self::SoldOut { .. } => 409,
-        }
-    }
 }
 
 #[handlers]

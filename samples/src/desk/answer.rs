@@ -1,7 +1,5 @@
 //! The assistant. Each answer is a workflow that streams the model's words while the model writes.
 
-use std::sync::Arc;
-
 use abide::Log;
 use abide::prelude::*;
 use schemars::JsonSchema;
@@ -16,8 +14,7 @@ const ATTEMPTS_MAX: u32 = 10;
 #[workflow(authorize = access::owner_or_agent)]
 pub struct Answer {
     events: Log<AnswerEvent>,
-    #[serde(skip)]
-    pub(super) model: Arc<Model>,
+    model: abide::Provided<Model>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -39,7 +36,7 @@ pub enum AnswerEvent {
 impl Answer {
     #[handler(private, journal_retention = "1d")]
     async fn run(&mut self, cx: &mut Flow, question: Question) -> Result<(), Terminal> {
-        let model = Arc::clone(&self.model);
+        let model = self.model.clone();
         let Question { ticket, text, has_refund } = question;
         let written = cx
             .run_streaming("model", &mut self.events, AnswerEvent::Discard, |output| async move {

@@ -81,7 +81,7 @@ impl Account {
 }
 // ANCHOR_END: turn
 
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Carrier {
     labels: Arc<AtomicU32>,
 }
@@ -94,19 +94,41 @@ impl Carrier {
     }
 }
 
+// ANCHOR: provided
+#[object]
+struct Shipment {
+    label: Option<String>,
+    carrier: abide::Provided<Carrier>,
+}
+
+fn server(carrier: Carrier) -> abide::ServerBuilder {
+    abide::Server::builder().bind::<Shipment>().provide(carrier)
+}
+// ANCHOR_END: provided
+
+#[handlers]
+impl Shipment {
+    async fn label(&self, cx: &mut Flow) -> Result<String, Terminal> {
+        cx.run("buy label", || async { Ok(self.carrier.buy_label(cx.key_str()).await?) }).await
+    }
+}
+
+#[abide::test(world = server(Carrier::default()).into_world())]
+async fn provided_carrier_reaches_a_step(world: World) {
+    assert_eq!(world.client().object::<Shipment>("s1").label().await.unwrap(), "label for s1");
+}
+
 // ANCHOR: flow
 #[object]
 struct Parcel {
     label: Option<String>,
-    #[serde(skip)]
-    carrier: Carrier,
+    carrier: abide::Provided<Carrier>,
 }
 
 #[handlers]
 impl Parcel {
     async fn ship(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
-        let carrier = self.carrier.clone();
-        let label = cx.run("buy label", || async { Ok(carrier.buy_label(cx.key_str()).await?) }).await?;
+        let label = cx.run("buy label", || async { Ok(self.carrier.buy_label(cx.key_str()).await?) }).await?;
         self.label = Some(label);
         cx.sleep(24 * HOUR).await?;
         cx.object::<Counter>("shipped").add(1).await?;
@@ -156,8 +178,7 @@ async fn turn_that_fails_sends_nothing(world: World) {
 fn flow_after_a_crash_skips_recorded_steps() {
     let carrier = Carrier::default();
     let labels = Arc::clone(&carrier.labels);
-    let builder = World::builder().bind::<Counter>();
-    builder.bind_prepared::<Parcel>(move |parcel| parcel.carrier = carrier.clone()).run(async |world| {
+    World::builder().bind::<Counter>().bind::<Parcel>().provide(carrier).run(async |world| {
         let parcel = world.client().object::<Parcel>("p1");
         parcel.ship().send().await.unwrap();
         world.advance(HOUR).await;
@@ -169,7 +190,7 @@ fn flow_after_a_crash_skips_recorded_steps() {
     assert_eq!(labels.load(Ordering::SeqCst), 1);
 }
 
-#[abide::test(bind(Counter, Parcel))]
+#[abide::test(world = World::builder().provide(Carrier::default()), bind(Counter, Parcel))]
 async fn exclusive_flow_that_sleeps_holds_its_key(world: World) {
     let parcel = world.client().object::<Parcel>("p1");
     parcel.ship().send().await.unwrap();

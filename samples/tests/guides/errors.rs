@@ -1,5 +1,7 @@
 //! The guide on errors and retries.
 
+mod own_type;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -10,16 +12,17 @@ use axum::http::{Response, StatusCode};
 const HOUR: Duration = Duration::from_secs(60 * 60);
 
 // ANCHOR: own_error
-#[derive(Debug, Serialize, Deserialize, thiserror::Error)]
-enum WalletError {
+#[derive(Debug, Serialize, Deserialize, thiserror::Error, HandlerError)]
+enum ShopError {
     #[error("{missing} cents are missing")]
+    #[code(402)]
     TooLow { missing: u64 },
-}
-
-impl HandlerError for WalletError {
-    fn code(&self) -> u16 {
-        402
-    }
+    #[error("the card was declined")]
+    #[code(402)]
+    Declined,
+    /// A cancellation, a timeout or another failure without a variant of its own.
+    #[error(transparent)]
+    Terminal(Terminal),
 }
 
 #[object]
@@ -29,9 +32,9 @@ struct Wallet {
 
 #[handlers]
 impl Wallet {
-    fn pay(&mut self, _cx: &mut Turn, cents: u64) -> Result<(), WalletError> {
+    fn pay(&mut self, _cx: &mut Turn, cents: u64) -> Result<(), ShopError> {
         if cents > self.cents {
-            return Err(WalletError::TooLow { missing: cents - self.cents });
+            return Err(ShopError::TooLow { missing: cents - self.cents });
         }
         self.cents -= cents;
         Ok(())
@@ -62,6 +65,10 @@ impl MailServer {
     }
 }
 
+fn authorize(card: &str) -> std::future::Ready<std::io::Result<bool>> {
+    std::future::ready(Ok(card != "expired"))
+}
+
 #[service]
 struct Shop {
     mail: MailServer,
@@ -69,14 +76,38 @@ struct Shop {
 
 #[handlers]
 impl Shop {
-    // ANCHOR: or_domain
-    async fn buy(&self, cx: &mut Flow, customer: String) -> Result<String, Terminal> {
-        match cx.object::<Wallet>(customer).pay(450).await.or_domain()? {
+    // ANCHOR: question_mark
+    async fn sell(&self, cx: &mut Flow, customer: String) -> Result<(), ShopError> {
+        cx.object::<Wallet>(&customer).pay(450).await?;
+        let mail = cx.run("mail", || async { Ok(self.mail.send(&customer).await?) });
+        cx.timeout(Duration::from_secs(60), mail).await??;
+        Ok(())
+    }
+    // ANCHOR_END: question_mark
+
+    // ANCHOR: match_call
+    async fn buy(&self, cx: &mut Flow, customer: String) -> Result<String, ShopError> {
+        match cx.object::<Wallet>(customer).pay(450).await {
             Ok(()) => Ok("paid".to_owned()),
-            Err(WalletError::TooLow { missing }) => Ok(format!("please add {missing} cents")),
+            Err(CallError::Domain(ShopError::TooLow { missing })) => Ok(format!("please add {missing} cents")),
+            Err(other) => Err(other.into()),
         }
     }
-    // ANCHOR_END: or_domain
+    // ANCHOR_END: match_call
+
+    // ANCHOR: own_step_error
+    async fn charge(&self, cx: &mut Flow, card: String) -> Result<String, ShopError> {
+        let charge = cx.run("charge", || async {
+            let is_accepted = authorize(&card).await?;
+            if is_accepted { Ok(()) } else { Err(StepError::domain(ShopError::Declined)) }
+        });
+        match charge.typed().await {
+            Ok(()) => Ok("paid".to_owned()),
+            Err(CallError::Domain(ShopError::Declined)) => Ok("please use another card".to_owned()),
+            Err(other) => Err(other.into()),
+        }
+    }
+    // ANCHOR_END: own_step_error
 
     // ANCHOR: step
     async fn welcome(&self, cx: &mut Flow, to: String) -> Result<(), Terminal> {
@@ -114,12 +145,10 @@ impl Shop {
     }
     // ANCHOR_END: step_policy
 
-    // ANCHOR: timeout
     async fn welcome_quickly(&self, cx: &mut Flow, to: String) -> Result<(), Terminal> {
         let step = cx.run("mail", || async { Ok(self.mail.send(&to).await?) });
         cx.timeout(Duration::from_secs(60), step).await?
     }
-    // ANCHOR_END: timeout
 
     #[handler(retry(max_attempts = 3, exhausted = "fail"))]
     async fn welcome_or_ignore(&self, cx: &mut Flow, to: String) -> Result<bool, Terminal> {
@@ -149,8 +178,21 @@ async fn own_error_reaches_callers_with_its_type(world: World) {
     let client = world.client();
     let error = client.object::<Wallet>("ada").pay(30).await.unwrap_err();
     assert_eq!(error.code(), 402);
-    assert!(matches!(error, CallError::Domain(WalletError::TooLow { missing: 30 })));
+    assert!(matches!(error, CallError::Domain(ShopError::TooLow { missing: 30 })));
     assert_eq!(client.service::<Shop>().buy("ada".into()).await.unwrap(), "please add 450 cents");
+}
+
+#[abide::test(bind(Shop, Wallet))]
+async fn question_mark_passes_on_the_error_of_a_callee(world: World) {
+    let error = world.client().service::<Shop>().sell(ada()).await.unwrap_err();
+    assert!(matches!(error, CallError::Domain(ShopError::TooLow { missing: 450 })), "{error:?}");
+}
+
+#[abide::test(bind(Shop))]
+async fn declined_card_reaches_the_flow_without_a_retry(world: World) {
+    assert_eq!(world.client().service::<Shop>().charge("expired".into()).await.unwrap(), "please use another card");
+    assert_eq!(world.client().service::<Shop>().charge("valid".into()).await.unwrap(), "paid");
+    assert_eq!(world.elapsed(), Duration::ZERO);
 }
 
 #[test]

@@ -67,9 +67,9 @@ trait Bank: Send + Sync {
     fn charge(&self, idempotency_key: &str, cents: u64) -> std::io::Result<()>;
 }
 
-#[service(bound_with)]
+#[service]
 struct Payments {
-    bank: Arc<dyn Bank>,
+    bank: abide::Provided<Arc<dyn Bank>>,
 }
 
 #[handlers]
@@ -97,10 +97,7 @@ impl Bank for FakeBank {
 #[test]
 fn card_over_crashes_is_charged_once() {
     let bank = Arc::new(FakeBank::default());
-    let build = || {
-        let bank = Arc::clone(&bank);
-        World::builder().bind_with(move || Payments { bank: bank.clone() })
-    };
+    let build = || World::builder().bind::<Payments>().provide::<Arc<dyn Bank>>(bank.clone());
     crash_at_every_commit(build, async |world| {
         // All runs share the fake.
         bank.charges.lock().unwrap().clear();

@@ -179,7 +179,7 @@ pub use abide_sdk::{OutgoingSend, TurnStart, attempt, turn};
 
 #[doc(hidden)]
 pub use abide_sdk::{__private, macro_support};
-pub use abide_sdk::{AccessOperation, AccessRequest, RequestOrigin};
+pub use abide_sdk::{AccessOperation, AccessRequest, Provided, RequestOrigin};
 pub use abide_sdk::{
     AnyError, Awaited, CODE_METADATA, CallError, CallFuture, Client, ERROR_METADATA, Either, Elapsed, Entity, Executor,
     Exhausted, Flow, HandlerError, Handlers, Header, InvocationHandle, Join, JoinAll, KeptHandlers, Keyed, Limit, Log,

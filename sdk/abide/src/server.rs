@@ -101,7 +101,17 @@ impl ServerBuilder {
         self
     }
 
-    /// Binds a service that `make` constructs, for handlers that need clients or pools of their own.
+    /// Provides a dependency to all fields of type [`abide::Provided<T>`](crate::Provided), and replaces an earlier `T`.
+    /// The types may be bound before or after this call. The node refuses to start if a field has no value.
+    ///
+    /// For a trait object, name the field's type: `provide::<Arc<dyn Bank>>(Arc::new(bank))`.
+    #[must_use]
+    pub fn provide<T: Send + Sync + 'static>(mut self, value: T) -> Self {
+        self.registry = self.registry.provide(value);
+        self
+    }
+
+    /// Binds a service that `make` constructs for each invocation.
     #[must_use]
     pub fn bind_with<T: Handlers + Service>(mut self, make: impl Fn() -> T + Send + Sync + 'static) -> Self {
         self.registry = self.registry.bind_with(make);
@@ -205,7 +215,7 @@ impl ServerBuilder {
     }
 
     /// Returns a test world with the same bindings and schedules, so that a program lists them only once. The
-    /// configuration does not apply to it. To replace a type's dependencies with test doubles, bind it again.
+    /// configuration does not apply to it. To replace a dependency with a test double, provide it again.
     #[cfg(feature = "testing")]
     pub fn into_world(self) -> crate::testing::WorldBuilder {
         crate::testing::WorldBuilder::with_bindings(self.registry, self.schedules)

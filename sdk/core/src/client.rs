@@ -3,6 +3,7 @@
 #[cfg(feature = "axum")]
 mod axum;
 mod batch;
+mod follow;
 #[cfg(feature = "http")]
 mod http;
 mod outside;
@@ -11,12 +12,14 @@ mod request;
 mod transaction;
 mod transport;
 mod tuples;
+mod typed;
 mod watch;
 
 #[doc(inline)]
 pub use abide_model::index::IndexQuery;
 pub use abide_model::protocol::{SignalId, SignalResult};
 pub use batch::{BatchCall, BatchItems};
+pub use follow::Follow;
 #[cfg(feature = "http")]
 pub use http::{HttpTransport, InvalidBase, InvalidToken};
 pub use outside::{AwakeableClient, Client, InvocationClient, OutsideCaller};
@@ -28,6 +31,8 @@ pub use transaction::{TransactionCall, TransactionError, TransactionParts};
 pub use transport::{
     Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, Start, Stop, Transport, TransportError,
 };
+#[doc(hidden)]
+pub use typed::{TypedHandler, TypedHandlers};
 pub use watch::Watch;
 
 use crate::entity::Entity;

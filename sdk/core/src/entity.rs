@@ -5,6 +5,7 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use abide_model::protocol::Failure;
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use crate::access::AccessRequest;
 use crate::collection::page::ClosedStreams;
 use crate::collection::source::EntrySource;
 use crate::index::declaration::{IndexDeclaration, IndexDeclarations, UnfitIndex};
+use crate::provided::{ProvidedField, ProvidedScope, ProvidedValues};
 use crate::service::{
     Executable, Fields, FlowFuture, HandlerDescriptor, HandlerResult, Instance, Kind, Options, Payload,
     ServiceDescriptor,
@@ -44,6 +46,10 @@ pub trait Entity: Sized + 'static {
     /// The stored names of its fields.
     #[doc(hidden)]
     const __LAYOUT: StateLayout = StateLayout::UNKNOWN;
+
+    /// The fields that hold dependencies.
+    #[doc(hidden)]
+    const __PROVIDED: &'static [ProvidedField] = &[];
 
     /// Whether `__compare` and `__swap` reach all stored fields.
     #[doc(hidden)]
@@ -347,13 +353,15 @@ pub(crate) fn misdirected<T: Entity>(handler: usize) -> Failure {
     Failure::new(500, format!("handler number {handler} of `{}` cannot be run in this way", T::NAME))
 }
 
-type Make<T> = Box<dyn Fn(&Fields) -> Result<T, StateError> + Send + Sync>;
+type Make<T> = Arc<dyn Fn(&Fields) -> Result<T, StateError> + Send + Sync>;
 
 /// [`Executable`] of a typed entity.
 pub struct Executor<T> {
     descriptor: ServiceDescriptor,
     make: Make<T>,
     origin: Origin,
+    /// The values of the registry, if `T` has dependencies.
+    provided: Option<ProvidedValues>,
 }
 
 impl<T: Handlers> Executor<T> {
@@ -374,7 +382,15 @@ impl<T: Handlers> Executor<T> {
             handlers: T::handlers(),
             documentation: T::DOCUMENTATION.map(str::to_owned),
         };
-        Self { descriptor, make: Box::new(make), origin: Origin::Prepared }
+        Self { descriptor, make: Arc::new(make), origin: Origin::Prepared, provided: None }
+    }
+
+    /// A node does not start with a missing value, but a rehearsal or a bare executor gets this far.
+    fn check_provided(&self) -> Result<(), StateError> {
+        let is_missing = |field: &&ProvidedField| !self.provided.as_ref().is_some_and(|values| values.has(field));
+        let Some(field) = T::__PROVIDED.iter().find(is_missing) else { return Ok(()) };
+        let reason = field.describe_missing(T::NAME);
+        Err(StateError { object: T::NAME.to_owned(), field: None, found: None, reason })
     }
 }
 
@@ -409,6 +425,22 @@ impl<T: Handlers> Executable for Executor<T> {
         T::__indexes().err()
     }
 
+    fn provided_fields(&self) -> &'static [ProvidedField] {
+        T::__PROVIDED
+    }
+
+    fn with_provided(&self, values: &ProvidedValues) -> Option<Arc<dyn Executable>> {
+        if T::__PROVIDED.is_empty() {
+            return None;
+        }
+        Some(Arc::new(Self {
+            descriptor: self.descriptor.clone(),
+            make: Arc::clone(&self.make),
+            origin: self.origin,
+            provided: Some(values.clone()),
+        }))
+    }
+
     fn outline(&self) -> Option<crate::outline::ServiceOutline> {
         T::__outline()
     }
@@ -418,9 +450,20 @@ impl<T: Handlers> Executable for Executor<T> {
     }
 
     fn instantiate(&self, fields: &Fields) -> Result<Box<dyn Instance>, StateError> {
-        let entity = RefCell::new((self.make)(fields)?);
-        Ok(Box::new(EntityInstance { entity, origin: self.origin, is_final: EntrySource::is_loading_final() }))
+        self.check_provided()?;
+        let _provided = enter_provided::<T>(self.provided.as_ref());
+        Ok(Box::new(EntityInstance {
+            entity: RefCell::new((self.make)(fields)?),
+            origin: self.origin,
+            is_final: EntrySource::is_loading_final(),
+            provided: self.provided.clone(),
+        }))
     }
+}
+
+/// Makes `values` current. The constant removes this code from a type without dependencies.
+fn enter_provided<T: Entity>(values: Option<&ProvidedValues>) -> Option<ProvidedScope> {
+    if const { T::__PROVIDED.is_empty() } { None } else { values.map(ProvidedValues::enter) }
 }
 
 /// [`Instance`] of a typed entity.
@@ -430,6 +473,7 @@ struct EntityInstance<T> {
     origin: Origin,
     /// Whether it is a workflow whose run has ended.
     is_final: bool,
+    provided: Option<ProvidedValues>,
 }
 
 impl<T: Handlers> Instance for EntityInstance<T> {
@@ -446,11 +490,13 @@ impl<T: Handlers> Instance for EntityInstance<T> {
     }
 
     fn authorize(&self, handler: Option<usize>, request: &AccessRequest<'_>) -> bool {
+        let _provided = enter_provided::<T>(self.provided.as_ref());
         let own = handler.and_then(|handler| self.entity.borrow().__authorize_handler(handler, request));
         own.unwrap_or_else(|| self.entity.borrow().__authorize(request))
     }
 
     fn turn(&mut self, handler: usize, cx: &mut Turn, input: Bytes) -> HandlerResult {
+        let _provided = enter_provided::<T>(self.provided.as_ref());
         let result = self.entity.get_mut().turn(handler, cx, input);
         match cx.refused() {
             None => result,
@@ -459,6 +505,7 @@ impl<T: Handlers> Instance for EntityInstance<T> {
     }
 
     fn read(&self, handler: usize, cx: &Read, input: Bytes) -> HandlerResult {
+        let _provided = enter_provided::<T>(self.provided.as_ref());
         let _streams = self.is_final.then(ClosedStreams::enter);
         self.entity.borrow().read(handler, cx, input)
     }
@@ -466,7 +513,15 @@ impl<T: Handlers> Instance for EntityInstance<T> {
     fn flow(mut self: Box<Self>, handler: usize, mut cx: Flow, input: Bytes) -> FlowFuture {
         cx.set_object(self.entity.get_mut());
         Box::pin(async move {
-            let result = self.entity.get_mut().flow(handler, &mut cx, input).await;
+            let result = {
+                let provided = self.provided.as_ref();
+                let mut flow = self.entity.get_mut().flow(handler, &mut cx, input);
+                std::future::poll_fn(move |task| {
+                    let _provided = enter_provided::<T>(provided);
+                    flow.as_mut().poll(task)
+                })
+                .await
+            };
             (self as Box<dyn Instance>, result)
         })
     }

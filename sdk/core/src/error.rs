@@ -1,5 +1,7 @@
 //! Errors of handlers, steps and calls.
 
+pub mod derived;
+
 use std::any::Any;
 use std::fmt;
 use std::time::Duration;
@@ -70,14 +72,19 @@ impl Terminal {
 }
 
 /// The error of a step. `std` errors, boxed errors, `anyhow::Error` and strings convert into one that is retried. A
-/// [`Terminal`] ends the step, also inside a box or an `anyhow::Error`.
+/// [`Terminal`] ends the step, also inside a box or an `anyhow::Error`. A `Box<dyn Error + Send + Sync>` needs
+/// [`StepError::boxed`].
+///
+/// `?` keeps the causes of an error in its message. The constructors keep those that `{:#}` prints, as it does for an
+/// `anyhow::Error`. Convert any other error first: `StepError::terminal(400, StepError::from(error))`.
 pub struct StepError {
     kind: StepErrorKind,
 }
 
 enum StepErrorKind {
     Retryable(Retryable),
-    Terminal(Terminal),
+    /// The step's result.
+    Final(Failure),
 }
 
 pub(crate) struct Retryable {
@@ -110,19 +117,45 @@ impl StepError {
     }
 
     fn with_wait(after: Option<RetryAfter>, message: impl fmt::Display) -> Self {
-        Self { kind: StepErrorKind::Retryable(Retryable { error: message.to_string().into(), after }) }
+        Self { kind: StepErrorKind::Retryable(Retryable { error: text_with_causes(&message).into(), after }) }
     }
 
     /// Creates an error that becomes the step's result.
     #[must_use]
     pub fn terminal(code: u16, message: impl fmt::Display) -> Self {
-        Self { kind: StepErrorKind::Terminal(Terminal::new(code, message.to_string())) }
+        Self::ending(Failure::new(u32::from(code), text_with_causes(&message)))
+    }
+
+    /// Ends the step with the program's own error, without a retry. [`Step::typed`](crate::Step::typed) returns it to
+    /// the flow. Otherwise, the flow receives a [`Terminal`] with its code and message.
+    #[must_use]
+    pub fn domain(error: impl HandlerError) -> Self {
+        Self::ending(encode_error(&error))
+    }
+
+    /// Converts the one kind of box that `?` cannot, because the standard library has no conversion from it into a
+    /// `Box<dyn Error>`. Like `?`, it keeps the causes, and the step is retried unless the box holds a [`Terminal`].
+    ///
+    /// ```
+    /// # use abide_sdk::{Flow, StepError, Terminal};
+    /// # async fn fetch() -> Result<String, Box<dyn std::error::Error + Send + Sync>> { Ok(String::new()) }
+    /// async fn load(cx: &Flow) -> Result<String, Terminal> {
+    ///     cx.run("fetch", || async { fetch().await.map_err(StepError::boxed) }).await
+    /// }
+    /// ```
+    #[must_use]
+    pub fn boxed(error: Box<dyn std::error::Error + Send + Sync>) -> Self {
+        Self::from(error as Box<dyn std::error::Error>)
+    }
+
+    fn ending(failure: Failure) -> Self {
+        Self { kind: StepErrorKind::Final(failure) }
     }
 
     /// The final failure, or the retryable error.
-    pub(crate) fn into_terminal(self) -> Result<Terminal, Retryable> {
+    pub(crate) fn into_final(self) -> Result<Failure, Retryable> {
         match self.kind {
-            StepErrorKind::Terminal(terminal) => Ok(terminal),
+            StepErrorKind::Final(failure) => Ok(failure),
             StepErrorKind::Retryable(error) => Err(error),
         }
     }
@@ -135,17 +168,54 @@ impl StepError {
     }
 }
 
-impl<E: Into<Box<dyn std::error::Error>> + 'static> From<E> for StepError {
+/// Returns the text of `message`, followed by its causes if its alternate form lists them.
+///
+/// `Display` offers no other way to the causes. Other alternate forms, such as indented JSON, are not used.
+fn text_with_causes(message: &impl fmt::Display) -> String {
+    let plain = message.to_string();
+    let alternate = format!("{message:#}");
+    let lists_causes = alternate.strip_prefix(&plain).is_some_and(|rest| rest.starts_with(": "));
+    if lists_causes { alternate } else { plain }
+}
+
+/// Errors that `?` converts into a [`StepError`]. The trait exists to give all other errors a hint from the compiler.
+#[diagnostic::on_unimplemented(
+    label = "write `.map_err(StepError::boxed)?` for a `Box<dyn Error + Send + Sync>`, and `.map_err(StepError::retryable)?` for any other value with `Display`"
+)]
+pub trait IntoStepError: 'static {
+    /// Boxes the error.
+    fn into_box(self) -> Box<dyn std::error::Error>;
+}
+
+// No second implementation can cover `Box<dyn Error + Send + Sync>`, because `std` may add this conversion (E0119).
+// A bound on that box instead would refuse `Box<dyn Error>` and errors that are not `Send`.
+#[diagnostic::do_not_recommend]
+impl<E: Into<Box<dyn std::error::Error>> + 'static> IntoStepError for E {
+    fn into_box(self) -> Box<dyn std::error::Error> {
+        self.into()
+    }
+}
+
+impl<E: IntoStepError> From<E> for StepError {
     fn from(error: E) -> Self {
         // Boxing an `anyhow::Error` hides the type inside it.
         let wrapped = (&error as &dyn Any).downcast_ref::<anyhow::Error>();
         if let Some(terminal) = wrapped.and_then(anyhow::Error::downcast_ref::<Terminal>) {
-            return Self { kind: StepErrorKind::Terminal(terminal.clone()) };
+            return Self::ending(terminal.failure());
         }
-        let error: Box<dyn std::error::Error> = error.into();
-        match error.downcast::<Terminal>() {
-            Ok(terminal) => Self { kind: StepErrorKind::Terminal(*terminal) },
+        match error.into_box().downcast::<Terminal>() {
+            Ok(terminal) => Self::ending(terminal.failure()),
             Err(error) => Self { kind: StepErrorKind::Retryable(Retryable { error, after: None }) },
+        }
+    }
+}
+
+/// Prints the message with its causes.
+impl fmt::Display for StepError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.kind {
+            StepErrorKind::Retryable(Retryable { error, .. }) => f.write_str(&with_causes(error.as_ref())),
+            StepErrorKind::Final(failure) => f.write_str(&failure.message),
         }
     }
 }
@@ -154,7 +224,7 @@ impl fmt::Debug for StepError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.kind {
             StepErrorKind::Retryable(Retryable { error, .. }) => write!(f, "retryable: {error}"),
-            StepErrorKind::Terminal(terminal) => write!(f, "terminal: {terminal}"),
+            StepErrorKind::Final(failure) => write!(f, "terminal: {}", failure.message),
         }
     }
 }
@@ -162,13 +232,13 @@ impl fmt::Debug for StepError {
 /// A [`StepError`] on its way to another thread. The boxed error need not be `Send`, so only its text travels.
 pub(crate) enum SendableStepError {
     Retryable { message: String, after: Option<RetryAfter> },
-    Terminal(Terminal),
+    Final(Failure),
 }
 
 impl SendableStepError {
     pub(crate) fn new(error: StepError) -> Self {
-        match error.into_terminal() {
-            Ok(terminal) => Self::Terminal(terminal),
+        match error.into_final() {
+            Ok(failure) => Self::Final(failure),
             Err(Retryable { error, after }) => Self::Retryable { message: with_causes(error.as_ref()), after },
         }
     }
@@ -176,35 +246,36 @@ impl SendableStepError {
     pub(crate) fn restore(self) -> StepError {
         match self {
             Self::Retryable { message, after } => StepError::with_wait(after, message),
-            Self::Terminal(terminal) => terminal.into(),
+            Self::Final(failure) => StepError::ending(failure),
         }
     }
 }
 
 /// A handler's own error. It is not retried, and typed callers receive it as [`CallError::Domain`].
 ///
+/// [Derive it](macro@crate::HandlerError) to use `?` on calls, steps and timeouts:
+///
 /// ```
-/// # use abide_sdk as abide;
-/// #[derive(Debug, serde::Serialize, serde::Deserialize)]
+/// # extern crate abide_sdk as abide;
+/// # use abide::prelude::*;
+/// #[derive(Debug, Serialize, Deserialize, thiserror::Error, HandlerError)]
 /// enum BankError {
+///     #[error("overdrawn by {by}")]
+///     #[code(422)]
 ///     Overdrawn { by: i64 },
+///     #[error(transparent)]
+///     Terminal(Terminal),
 /// }
-/// impl std::fmt::Display for BankError {
-///     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-///         let Self::Overdrawn { by } = self;
-///         write!(f, "overdrawn by {by}")
-///     }
+///
+/// async fn approval(cx: &Flow) -> Result<bool, BankError> {
+///     Ok(cx.timeout(Duration::from_secs(60), cx.awakeable::<bool>().1).await??)
 /// }
-/// impl abide::HandlerError for BankError {
-///     fn code(&self) -> u16 {
-///         422
-///     }
-/// }
+/// # fn main() {}
 /// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the error of a handler",
     label = "a handler's error has to implement `HandlerError`",
-    note = "for a type of your own write `impl HandlerError for {Self} {{}}`; it needs `Serialize`, `Deserialize` and `Display`, so that callers get it back as `CallError::Domain`",
+    note = "for a type of your own add `#[derive(HandlerError)]` and a `#[code(409)]`; it needs `Serialize`, `Deserialize` and `Display`, so that callers get it back as `CallError::Domain`",
     note = "for a text or an `anyhow::Error` return `Result<…, Terminal>`, and write `.map_err(|error| Terminal::new(500, error.to_string()))?`"
 )]
 pub trait HandlerError: Serialize + DeserializeOwned + fmt::Display {
@@ -217,6 +288,12 @@ pub trait HandlerError: Serialize + DeserializeOwned + fmt::Display {
     fn received(code: u16, message: &str, json: &str) -> Option<Self> {
         let _ = (code, message);
         serde_json::from_str(json).ok()
+    }
+
+    /// Returns the [`Terminal`] that a derived error passes on.
+    #[doc(hidden)]
+    fn __terminal(&self) -> Option<&Terminal> {
+        None
     }
 }
 
@@ -452,13 +529,17 @@ impl<E: HandlerError> IntoTerminal for CallError<E> {
     fn into_terminal(self) -> Terminal {
         match self {
             Self::Terminal { code, message } => Terminal { code, message },
+            // The callee's `Display` may add words, which would hide a cancellation.
+            Self::Domain(own) => {
+                own.__terminal().cloned().unwrap_or_else(|| Terminal::new(own.code(), own.to_string()))
+            }
             other => Terminal::new(other.code(), other.to_string()),
         }
     }
 }
 
-/// Turns the result of a call into one whose error is a [`Terminal`], for handlers whose error has
-/// `#[from] Terminal`: `cx.object::<Ledger>("main").record(1).await.or_terminal()?`.
+/// Turns the result of a call into one whose error is a [`Terminal`]:
+/// `cx.object::<Ledger>("main").record(1).await.or_terminal()`.
 pub trait OrTerminal<T> {
     /// Converts the error into a [`Terminal`].
     ///
@@ -530,6 +611,42 @@ mod tests {
         let other = any.typed::<NoError>();
         assert_eq!(other, CallError::Terminal { code: 422, message: "overdrawn by 5".into() });
         assert_eq!(encode_error(&CallError::<AnyError>::from_failure(&failure).domain().unwrap()), failure);
+    }
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("query failed")]
+    struct QueryError(#[source] std::io::Error);
+
+    fn query_error() -> QueryError {
+        QueryError(std::io::Error::other("reset"))
+    }
+
+    #[test]
+    fn step_error_constructors_keep_the_causes() {
+        let chain = || anyhow::Error::from(query_error());
+        let errors = [
+            StepError::terminal(400, chain()),
+            StepError::retryable(chain()),
+            StepError::retry_in(Duration::ZERO, chain()),
+            StepError::retry_after(Some("1"), chain()),
+            StepError::boxed(Box::new(query_error())),
+            StepError::terminal(400, StepError::from(query_error())),
+        ];
+        for error in errors {
+            assert_eq!(error.to_string(), "query failed: reset");
+        }
+    }
+
+    #[test]
+    fn step_error_of_json_stays_on_one_line() {
+        assert_eq!(StepError::terminal(400, serde_json::json!({ "a": 1 })).to_string(), r#"{"a":1}"#);
+    }
+
+    #[test]
+    fn boxed_error_ends_the_step_only_if_it_is_terminal() {
+        let declined = Terminal::new(402, "declined");
+        assert_eq!(StepError::boxed(Box::new(declined.clone())).into_final().ok(), Some(declined.failure()));
+        assert!(StepError::boxed("reset".into()).into_final().is_err());
     }
 
     #[test]

@@ -93,6 +93,7 @@ mod index;
 mod json;
 mod panics;
 mod payload;
+mod provided;
 mod random;
 mod random_defaults;
 mod redact;
@@ -107,7 +108,7 @@ mod timer;
 mod warned;
 mod wire;
 
-pub use abide_macros::{IndexValue, handlers, helper, object, service, workflow};
+pub use abide_macros::{HandlerError, IndexValue, handlers, helper, object, service, workflow};
 #[doc(inline)]
 pub use abide_model::authorization::AccessOperation;
 pub use abide_model::command::Priority;
@@ -131,6 +132,7 @@ pub use index::answer::{Hit, HitCount, HitPage, KeyPage};
 pub use index::query::TypedQuery;
 pub use index::request::IndexRequest;
 pub use index::value::IndexValue;
+pub use provided::Provided;
 pub use registry::{Registry, RegistryBuilder, UnknownTarget};
 pub use replayed::is_replaying;
 pub use retry::{Exhausted, RetryPolicy};

@@ -14,12 +14,13 @@ pub use crate::access::AccessRequest;
 pub use crate::attempt::scope::{
     AwaitOperand, BorrowGuard, after_await, after_streaming, at_await, begin_borrow, hand_over,
 };
-pub use crate::client::{Callable, Caller, InsideCaller, Request};
+use crate::client::TypedHandlers;
+pub use crate::client::{Callable, Caller, InsideCaller, Request, TypedHandler};
 pub use crate::collection::LogPage;
 pub use crate::collection::page::{answer_page, as_stream};
 pub use crate::entity::{Entity, Handlers, KeptHandlers, Keyed, Object, Service, Workflow};
 use crate::error::HandlerError;
-pub use crate::error::NoError;
+pub use crate::error::{NoError, derived as error};
 pub use crate::flow::Flow;
 pub use crate::index::declaration::{
     EmptyStates, IndexDeclaration, IndexDeclarations, StoredIndexOptions, UnfitIndex, define_index,
@@ -27,6 +28,7 @@ pub use crate::index::declaration::{
 pub use crate::index::query::{OpenFields, QueryValue, TypedQuery};
 pub use crate::index::value::{IndexValue, UnfitValue, ValueOrder};
 pub use crate::payload::{Payload, PayloadOf, WithSchema, WithoutSchema};
+pub use crate::provided::{Provided, ProvidedField};
 pub use crate::retry::{Exhausted, RetryPolicy};
 pub use crate::service::{Fields, HandlerDescriptor, HandlerResult, Kind, Options, Rate};
 pub use crate::state::StateError;
@@ -128,6 +130,80 @@ pub fn requires_keyed<T: Keyed>() {}
 /// Compiles for services only.
 pub fn requires_service<T: Service>() {}
 
+/// The type of a field in a struct whose `Default` is generated.
+#[diagnostic::on_unimplemented(
+    message = "this field has no initial value, because `{Self}` does not implement `Default`",
+    label = "state or a dependency?",
+    note = "for a dependency, such as a client or a pool, write the type as `abide::Provided<…>`, with its path, and pass the value to `provide` where the server is built",
+    note = "for state, use an `Option`, or implement `Default` for the field's type or for the struct"
+)]
+pub trait InitialValue {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Default> InitialValue for T {}
+
+/// Compiles for types with `Default` only.
+pub fn requires_initial_value<T: InitialValue>() {}
+
+/// The type of a field that is stored by its own `Serialize`.
+#[diagnostic::on_unimplemented(
+    message = "this field cannot be stored, because `{Self}` does not implement `Serialize`",
+    label = "state or a dependency?",
+    note = "for a dependency, such as a client or a pool, write the type as `abide::Provided<…>`, with its path, and pass the value to `provide` where the server is built",
+    note = "for state, derive `Serialize` and `Deserialize` for the field's type"
+)]
+pub trait StoredValue {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Serialize> StoredValue for T {}
+
+/// Compiles for types with `Serialize` only.
+pub fn requires_stored_value<T: StoredValue>() {}
+
+/// A type whose state may change in other handlers than `run`.
+#[diagnostic::on_unimplemented(
+    message = "only `run` can take `&mut self` in the workflow `{Self}`",
+    label = "this handler would change the state beside `run`",
+    note = "to pass a value to `run`, write `async fn name(&self, cx: &mut Flow, …)` and resolve a `cx.promise(…)` that `run` awaits",
+    note = "if several handlers change the state, for example to pause the work, make the struct an `#[object]`",
+    note = "if the method is a part of `run`, mark it with `#[abide::helper]`"
+)]
+pub trait SeveralWriters {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Object> SeveralWriters for T {}
+
+/// Compiles for objects only.
+pub fn requires_several_writers<T: SeveralWriters>() {}
+
+/// A type whose handlers may take `&self` with `&mut Turn`.
+#[diagnostic::on_unimplemented(
+    message = "if this method is a helper, mark it with `#[abide::helper]`",
+    label = "this context makes it a handler, which clients can call",
+    note = "a handler of `{Self}` takes `&mut self` with `&mut Turn`, or `&self` with `&Read`"
+)]
+pub trait ServiceOrHelper {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Service> ServiceOrHelper for T {}
+
+/// Compiles for services only.
+pub fn requires_service_or_helper<T: ServiceOrHelper>() {}
+
+/// The argument of a handler that its own block calls.
+#[diagnostic::on_unimplemented(
+    message = "if this method is a helper, mark it with `#[abide::helper]`",
+    label = "a client cannot send `{Self}`",
+    note = "the method's context makes it a handler, which clients can call; a handler's argument implements `Deserialize`"
+)]
+pub trait ArgumentOrHelper {}
+
+#[diagnostic::do_not_recommend]
+impl<T: DeserializeOwned> ArgumentOrHelper for T {}
+
+/// Compiles for types that can be decoded.
+pub fn requires_argument_or_helper<T: ArgumentOrHelper>() {}
+
 /// Returns the access of an exclusive flow named `run`. In a workflow, it runs once per key.
 #[must_use]
 pub const fn access_of_run(kind: Kind) -> Access {
@@ -159,6 +235,18 @@ pub const fn same_text(one: &str, other: &str) -> bool {
 #[must_use]
 pub fn documentation(text: &str) -> Option<String> {
     (!text.is_empty()).then(|| text.to_owned())
+}
+
+/// Creates the request of a typed client, without an argument. Only such a request may reach a private handler from
+/// outside a handler, because the program's code fixes its names.
+pub fn typed_request<C: Caller, T, E>(
+    caller: C,
+    key: Option<String>,
+    typed: &'static TypedHandler,
+) -> Request<C, T, E> {
+    let mut request = Request::new(caller, typed.service, key, typed.handler, None::<&()>);
+    request.typed = TypedHandlers::one(typed);
+    request
 }
 
 /// Sets the argument of `request`. Typed clients know that it can be decoded, so it is read back.

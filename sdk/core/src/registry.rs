@@ -1,5 +1,6 @@
 //! All services that one process can run.
 
+mod dependencies;
 mod names;
 
 use std::any::{Any, TypeId, type_name};
@@ -7,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use self::dependencies::Dependencies;
 use crate::entity::{Executor, Handlers, KeptHandlers};
 use crate::service::{Executable, Fields, StateError};
 
@@ -111,8 +113,8 @@ impl Registry {
         RegistryBuilder::default()
     }
 
-    /// Describes bindings that contradict each other, such as two types with one name, or an invalid index. A node
-    /// does not start with such a registry.
+    /// Describes bindings that contradict each other, such as two types with one name, an invalid index or a missing
+    /// dependency. A node does not start with such a registry.
     #[must_use]
     pub fn conflict(&self) -> Option<&str> {
         self.0.conflict.as_deref()
@@ -229,6 +231,7 @@ pub struct RegistryBuilder {
     kept: BTreeMap<(String, String), KeptBinding>,
     /// The bound types, by service name and kept version.
     types: BTreeMap<(&'static str, Option<&'static str>), (TypeId, &'static str)>,
+    dependencies: Dependencies,
     conflict: Option<String>,
 }
 
@@ -282,57 +285,15 @@ impl RegistryBuilder {
         self.reserve_name::<T>(None).with(Arc::new(Executor::<T>::new()))
     }
 
-    /// Adds the un-keyed service `T`, whose instances `make` creates. Use this to pass in dependencies, such as a
-    /// connection pool.
+    /// Adds the un-keyed service `T`, whose instances `make` creates. For a dependency that all instances share, use
+    /// [`RegistryBuilder::provide`].
     #[must_use]
     pub fn bind_with<T: Handlers + crate::Service>(self, make: impl Fn() -> T + Send + Sync + 'static) -> Self {
         self.bind_constructed(move |_| Ok(make()))
     }
 
-    /// Adds the object or workflow `T` with dependencies that are not state. `prepare` runs after
-    /// each load and stores them in fields with `#[serde(skip)]`.
-    ///
-    /// ```
-    /// # extern crate abide_sdk as abide;
-    /// use std::sync::Arc;
-    ///
-    /// use abide::prelude::*;
-    ///
-    /// trait Bank: Send + Sync {
-    ///     fn pay(&self, amount: i64) -> Result<(), std::io::Error>;
-    /// }
-    ///
-    /// #[object]
-    /// struct Account {
-    ///     balance: i64,
-    ///     #[serde(skip)]
-    ///     bank: Option<Arc<dyn Bank>>,
-    /// }
-    ///
-    /// #[handlers]
-    /// impl Account {
-    ///     async fn pay_out(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
-    ///         let (bank, amount) = (self.bank.clone(), self.balance);
-    ///         cx.run("bank", || async move { Ok(bank.ok_or(StepError::retryable("no bank"))?.pay(amount)?) }).await?;
-    ///         self.balance = 0;
-    ///         Ok(())
-    ///     }
-    /// }
-    ///
-    /// # struct Paper;
-    /// # impl Bank for Paper {
-    /// #     fn pay(&self, _: i64) -> Result<(), std::io::Error> {
-    /// #         Ok(())
-    /// #     }
-    /// # }
-    /// # fn main() {
-    /// let bank: Arc<dyn Bank> = Arc::new(Paper);
-    /// let registry = abide::Registry::builder()
-    ///     .bind_prepared::<Account>(move |account| account.bank = Some(Arc::clone(&bank)))
-    ///     .build();
-    /// # assert!(registry.get("Account").is_some());
-    /// # }
-    /// ```
+    /// Adds the object or workflow `T`. `prepare` runs after each load, and can fill fields with `#[serde(skip)]` from
+    /// the state. For a dependency, use [`RegistryBuilder::provide`].
     #[must_use]
     pub fn bind_prepared<T: Handlers + crate::Keyed>(self, prepare: impl Fn(&mut T) + Send + Sync + 'static) -> Self {
         self.bind_constructed(move |fields| {
@@ -340,6 +301,22 @@ impl RegistryBuilder {
             prepare(&mut instance);
             Ok(instance)
         })
+    }
+
+    /// Provides `value` to all fields of type [`abide::Provided<T>`](crate::Provided), and replaces an earlier `T`. The
+    /// types may be bound before or after this call.
+    #[must_use]
+    pub fn provide<T: Send + Sync + 'static>(mut self, value: T) -> Self {
+        self.dependencies.provide(value);
+        self
+    }
+
+    /// Like [`RegistryBuilder::provide`], but it is a conflict if no bound type uses the value.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn __provide_double<T: Send + Sync + 'static>(mut self, value: T) -> Self {
+        self.dependencies.provide_double(value);
+        self
     }
 
     /// Adds an erased service, replacing any service of the same name.
@@ -379,7 +356,7 @@ impl RegistryBuilder {
     /// Builds the registry.
     #[must_use]
     pub fn build(self) -> Registry {
-        let Self { services, constructors, kept, mut conflict, .. } = self;
+        let Self { services, constructors, kept, dependencies, mut conflict, .. } = self;
         let mut bound = Catalog { services, ..Catalog::default() };
         let mut chosen = BTreeMap::new();
         for ((service, version), binding) in kept {
@@ -394,6 +371,7 @@ impl RegistryBuilder {
             }
             bound.kept.insert((service, version), code);
         }
+        let conflict = conflict.or(dependencies.supply(&mut bound));
         // A service without a current version starts its own flows without one.
         for (service, _) in bound.services.iter().filter(|(_, current)| !current.descriptor().version.is_empty()) {
             let version = chosen.get(service).map_or(FIRST_VERSION, String::as_str);

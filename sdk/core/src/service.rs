@@ -214,6 +214,18 @@ pub trait Executable: Send + Sync + 'static {
         None
     }
 
+    /// Returns the fields that hold dependencies.
+    #[doc(hidden)]
+    fn provided_fields(&self) -> &'static [crate::provided::ProvidedField] {
+        &[]
+    }
+
+    /// Returns a copy whose instances receive `values`, or `None` if the code has no dependencies.
+    #[doc(hidden)]
+    fn with_provided(&self, _values: &crate::provided::ProvidedValues) -> Option<std::sync::Arc<dyn Executable>> {
+        None
+    }
+
     /// Decodes the argument of the handler at index `handler`, and runs no handler. Code without types accepts every
     /// argument.
     ///

@@ -1,5 +1,8 @@
 //! Named timers, for turns and flows.
 
+#[cfg(feature = "cron")]
+mod cron;
+
 use std::time::Duration;
 
 use abide_model::id::{InvocationId, Millis};

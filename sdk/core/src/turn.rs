@@ -278,6 +278,12 @@ impl Turn {
         self.removal.get_mut().take()
     }
 
+    /// Returns the headers for the SDK's own use. Unlike [`Turn::headers`], this leaves the result shareable.
+    #[cfg(feature = "cron")]
+    pub(crate) fn unnoted_headers(&self) -> &[Header] {
+        &self.start.headers
+    }
+
     pub(crate) fn push(&self, send: OutgoingSend) {
         self.sends.borrow_mut().push(send);
     }

@@ -53,14 +53,17 @@ fn mentions_c(handler: &HandlerMethod) -> bool {
 fn method(handler: &HandlerMethod, caller: &TokenStream) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
     let HandlerMethod { ident, name, docs, entity, signature, options, conditions, .. } = handler;
+    let is_marked_private = options.private;
     // No local variables: they could shadow the parameter.
     let request = quote! {
-        #support::Request::new(
+        #support::typed_request(
             ::core::clone::Clone::clone(&self.caller),
-            <#entity as #support::Entity>::NAME,
             ::core::clone::Clone::clone(&self.key),
-            #name,
-            ::core::option::Option::None::<&()>,
+            &#support::TypedHandler {
+                service: <#entity as #support::Entity>::NAME,
+                handler: #name,
+                is_marked_private: #is_marked_private,
+            },
         )
     };
     let (parameter, request) = match &signature.argument {
@@ -88,12 +91,11 @@ fn method(handler: &HandlerMethod, caller: &TokenStream) -> TokenStream {
             (quote!(<#whole as #support::Fallible>::Value), quote!(<#whole as #support::Fallible>::Error))
         }
     };
-    let inside = options.private.then(|| quote!(where #caller: #support::InsideCaller));
     let docs = if docs.is_empty() { format!("Requests `{name}`.", name = name.value()) } else { docs.clone() };
     quote! {
         #[doc = #docs]
         #(#[cfg(#conditions)])*
-        pub fn #ident(#receiver #parameter) -> #support::Request<#caller, #value, #error> #inside {
+        pub fn #ident(#receiver #parameter) -> #support::Request<#caller, #value, #error> {
             #request
         }
     }

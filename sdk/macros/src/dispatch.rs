@@ -22,6 +22,8 @@ pub(crate) struct HandlerMethod {
     pub(crate) signature: Signature,
     /// Whether it returns `&Log<T>`.
     is_stream: bool,
+    /// Whether its block calls it like a helper. This changes only the text of errors.
+    may_be_helper: bool,
     /// The predicates of its `#[cfg]` attributes.
     pub(crate) conditions: Vec<TokenStream>,
     pub(crate) context_calls: Vec<outline::ContextCall>,
@@ -29,7 +31,7 @@ pub(crate) struct HandlerMethod {
 
 impl HandlerMethod {
     /// Parses `method` if it is a handler, and rewrites the body of an exclusive flow.
-    pub(crate) fn read(entity: &Ident, method: &mut ImplItemFn) -> Result<Option<Self>> {
+    pub(crate) fn read(entity: &Ident, method: &mut ImplItemFn, may_be_helper: bool) -> Result<Option<Self>> {
         let options = HandlerArgs::take(&mut method.attrs)?;
         let Some(mut signature) = signature::read(method, options.is_some())? else { return Ok(None) };
         let is_stream = stream::rewrite(&mut signature)?;
@@ -63,6 +65,7 @@ impl HandlerMethod {
             options,
             signature,
             is_stream,
+            may_be_helper,
             conditions,
             context_calls,
         }))
@@ -147,8 +150,9 @@ impl HandlerMethod {
         self.signature.shape == Shape::ExclusiveFlow && self.name.value() == RUN
     }
 
-    /// Generates a trait bound whose diagnostic explains a shape that does not fit the entity.
-    fn requirement(&self) -> TokenStream {
+    /// Generates a trait bound whose diagnostic explains a shape that does not fit the entity. A block that
+    /// `has_run` probably belongs to a workflow.
+    fn requirement(&self, has_run: bool) -> TokenStream {
         let entity = Ident::new(&self.entity.to_string(), self.signature.context);
         let span = self.signature.context;
         match self.signature.shape {
@@ -158,6 +162,12 @@ impl HandlerMethod {
             Shape::SharedTurn => {
                 quote_spanned!(span=> ::abide::__private::macro_support::requires_keyed::<#entity>();)
             }
+            Shape::ExclusiveTurn | Shape::ExclusiveFlow if has_run => {
+                quote_spanned!(span=> ::abide::__private::macro_support::requires_several_writers::<#entity>();)
+            }
+            Shape::ServiceTurn if self.may_be_helper => {
+                quote_spanned!(span=> ::abide::__private::macro_support::requires_service_or_helper::<#entity>();)
+            }
             Shape::ExclusiveTurn | Shape::ExclusiveFlow => {
                 quote_spanned!(span=> ::abide::__private::macro_support::requires_object::<#entity>();)
             }
@@ -166,6 +176,12 @@ impl HandlerMethod {
             }
             Shape::SharedFlow => quote!(),
         }
+    }
+
+    /// Generates a trait bound whose diagnostic explains a helper with an argument that cannot be sent.
+    fn helper_argument(&self) -> Option<TokenStream> {
+        let Argument { ty, .. } = self.signature.argument.as_ref().filter(|_| self.may_be_helper)?;
+        Some(quote!(::abide::__private::macro_support::requires_argument_or_helper::<#ty>();))
     }
 
     /// Generates a check that a plain return type is not an alias of `Result`. Its errors would count as successes and
@@ -266,11 +282,13 @@ pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &
     let support = quote!(::abide::__private::macro_support);
     let named: Vec<_> = handlers.iter().flat_map(|handler| handler.names().map(move |name| (handler, name))).collect();
     let descriptors = named.iter().map(|(handler, name)| handler.descriptor(name));
+    let has_run = handlers.iter().any(HandlerMethod::is_run);
     let requirements = handlers.iter().map(|handler| {
         let conditions = &handler.conditions;
-        let requirement = handler.requirement();
+        let requirement = handler.requirement(has_run);
+        let argument = handler.helper_argument();
         let answer = handler.plain_answer();
-        quote!(#(#[cfg(#conditions)])* { #requirement #answer })
+        quote!(#(#[cfg(#conditions)])* { #requirement #argument #answer })
     });
     let arms = |shapes: &[Shape]| -> Vec<TokenStream> {
         let numbered = named.iter().enumerate().filter(|(_, (handler, _))| shapes.contains(&handler.signature.shape));

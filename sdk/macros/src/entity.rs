@@ -8,6 +8,7 @@ use syn::{Attribute, Error, Fields, ItemStruct, LitStr, Result};
 use crate::indexes::{self, IndexArgs, IndexCode, TypeAccess};
 use crate::names::{self, Names};
 use crate::options::{self, RunOptions, documentation};
+use crate::provided;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -41,10 +42,24 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
         return Err(Error::new(item.fields.span(), message));
     }
     let mut derives = Derives::of(&item.attrs);
+    let has_provided_fields = item.fields.iter().any(provided::is_provided);
+    if has_provided_fields && derives.default {
+        let message = format!("remove `Default` from the derives: {what} with a `Provided` field implements it itself");
+        return Err(Error::new(item.ident.span(), message));
+    }
     derives.default = derives.default || options.own_default || crate::own_default::exists(&item.ident);
-    if role == Role::Service && !derives.default && !options.bound_with {
+    let needs_default = !derives.default && !options.bound_with;
+    if role == Role::Service && needs_default {
         check_defaults(&item.fields)?;
     }
+    if role != Role::Service {
+        provided::skip_fields(&mut item);
+    }
+    let serialize = role != Role::Service && !derives.serialize;
+    let field_checks = provided::field_checks(&item, provided::Generated { default: needs_default, serialize });
+    let default_impl = (needs_default && has_provided_fields).then(|| provided::default_impl(&item));
+    let provided_fields = has_provided_fields.then(|| provided::constant(&item));
+    derives.default |= default_impl.is_some();
     if !derives.index_operator {
         options.indexes.extend(IndexArgs::take(&mut item.fields)?);
     }
@@ -112,6 +127,7 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
         declaration.attrs.extend(default_attribute(&item));
     }
     Ok(quote! {
+        #field_checks
         #attributes
         #declaration
 
@@ -122,6 +138,7 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
             const VERSION: &'static str = #version;
             #private
             #layout
+            #provided_fields
 
             #run_options
             #state_schema
@@ -139,6 +156,7 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
         }
 
         impl #support::#kind for #ident {}
+        #default_impl
         #keyed
         #queries
     })
@@ -148,13 +166,12 @@ pub(crate) fn expand(role: Role, options: TokenStream, item: TokenStream) -> Res
 /// `Default`.
 fn check_defaults(fields: &Fields) -> Result<()> {
     let is_object = |ty: &syn::Type| quote!(#ty).into_iter().any(contains_dyn);
-    match fields.iter().find(|field| is_object(&field.ty)) {
+    match fields.iter().find(|field| is_object(&field.ty) && !provided::is_provided(field)) {
         None => Ok(()),
         Some(field) => Err(Error::new(
             field.ty.span(),
-            "a service receives its dependencies when it is bound: write \
-             `#[service(bound_with)]`, and \
-             `.bind_with(move || Name { … })` where the server is built",
+            "this field is a dependency: write its type as `abide::Provided<…>`, and pass the value to `provide` \
+             where the server is built",
         )),
     }
 }

@@ -6,6 +6,7 @@ use syn::spanned::Spanned as _;
 use syn::{Error, ImplItem, ImplItemFn, ItemImpl, PathArguments, Result, Type, parse_quote};
 
 use crate::dispatch::{HandlerMethod, check_run, implementation};
+use crate::helper::CalledMethods;
 use crate::kept::KeptArgs;
 use crate::namesakes::Namesakes;
 use crate::{client, helper, kept, options};
@@ -18,13 +19,19 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     let mut handlers: Vec<HandlerMethod> = Vec::new();
     let mut faults = Faults(None);
     let namesakes = Namesakes::of(&item);
+    let called = CalledMethods::of(&item);
     let mut assertions = TokenStream::new();
     for method in item.items.iter_mut().filter_map(method).filter(|method| !helper::is_marked(method)) {
-        if let Some(assertion) = namesakes.plain_method(method) {
+        let may_be_helper = called.may_be_helper(method);
+        if let Some(assertion) = namesakes.plain_method(method, may_be_helper) {
             assertions.extend(assertion);
             continue;
         }
-        match HandlerMethod::read(&entity, method).and_then(|handler| distinct(handler, &handlers, &mut assertions)) {
+        let read = match HandlerMethod::read(&entity, method, may_be_helper) {
+            Err(reason) if may_be_helper => Err(helper::advice(method, &reason)),
+            read => read,
+        };
+        match read.and_then(|handler| distinct(handler, &handlers, &mut assertions)) {
             Ok(handler) => handlers.extend(handler),
             Err(fault) => {
                 faults.add(fault);

@@ -1,9 +1,11 @@
 //! `#[abide::helper]`.
 
-use proc_macro2::TokenStream;
+use std::collections::BTreeSet;
+
+use proc_macro2::{TokenStream, TokenTree};
 use quote::ToTokens as _;
 use syn::ext::IdentExt as _;
-use syn::{Error, ImplItemFn, Result, Type};
+use syn::{Error, ImplItemFn, ItemImpl, Result, Type};
 
 use crate::awaits::{self, BodyOwner};
 
@@ -21,6 +23,57 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
         awaits::rewrite(&mut method.block, &BodyOwner::Helper { name: method.sig.ident.unraw().to_string() });
     }
     Ok(method.into_token_stream())
+}
+
+/// The methods that an `impl` block calls on `self` or `Self`. One that is no valid handler was meant as a helper, and
+/// the advice for handlers would publish it.
+pub(crate) struct CalledMethods(BTreeSet<String>);
+
+impl CalledMethods {
+    pub(crate) fn of(block: &ItemImpl) -> Self {
+        let mut called = Self(BTreeSet::new());
+        called.search(block.to_token_stream());
+        called
+    }
+
+    /// Reads tokens, so that it also finds the calls inside of macros.
+    fn search(&mut self, tokens: TokenStream) {
+        let tokens: Vec<_> = tokens.into_iter().collect();
+        for (place, token) in tokens.iter().enumerate() {
+            let TokenTree::Group(group) = token else { continue };
+            self.search(group.stream());
+
+            let [before @ .., TokenTree::Ident(name)] = &tokens[..place] else { continue };
+            let is_own = match before {
+                [.., TokenTree::Ident(owner), TokenTree::Punct(dot)] => owner == "self" && dot.as_char() == '.',
+                [.., TokenTree::Ident(owner), TokenTree::Punct(_), TokenTree::Punct(_)] => owner == "Self",
+                _ => false,
+            };
+            if is_own && group.delimiter() == proc_macro2::Delimiter::Parenthesis {
+                self.0.insert(name.to_string());
+            }
+        }
+    }
+
+    /// Returns whether the block calls `method`, and no attribute declares it a handler.
+    pub(crate) fn may_be_helper(&self, method: &ImplItemFn) -> bool {
+        let is_handler = method.attrs.iter().any(|attribute| attribute.path().is_ident("handler"));
+        !is_handler && self.0.contains(&method.sig.ident.to_string())
+    }
+}
+
+/// Returns the error for a method that its block calls, and that is no valid handler for `reason`.
+pub(crate) fn advice(method: &ImplItemFn, reason: &Error) -> Error {
+    let remedy = match method.sig.receiver() {
+        Some(receiver) if receiver.reference.is_some() => "mark it with `#[abide::helper]`",
+        _ => "move it to an `impl` block without `#[handlers]`",
+    };
+    let message = format!(
+        "if `{}` is a helper, {remedy}; its context makes it a handler, which clients can call\n\
+         if it is a handler: {reason}",
+        method.sig.ident
+    );
+    Error::new(reason.span(), message)
 }
 
 pub(crate) fn is_marked(method: &ImplItemFn) -> bool {

@@ -56,6 +56,7 @@ pub(crate) fn expand(entity: &Ident, options: &KeptArgs, handlers: &[HandlerMeth
             const DOCUMENTATION: ::core::option::Option<&'static str> = <#entity as #support::Entity>::DOCUMENTATION;
             const VERSION: &'static str = #version;
             const __LAYOUT: #support::StateLayout = <#entity as #support::Entity>::__LAYOUT;
+            const __PROVIDED: &'static [#support::ProvidedField] = <#entity as #support::Entity>::__PROVIDED;
 
             fn options() -> #support::Options {
                 <#entity as #support::Entity>::options()

@@ -14,6 +14,7 @@ mod boxed;
 mod client;
 mod dispatch;
 mod entity;
+mod handler_error;
 mod handlers;
 mod helper;
 mod index_value;
@@ -25,6 +26,7 @@ mod namesakes;
 mod options;
 mod outline;
 mod own_default;
+mod provided;
 mod save;
 mod signature;
 mod state_schema;
@@ -39,7 +41,8 @@ use proc_macro::TokenStream;
 /// `impl Default` in the same module replaces the derive, and sets the state of new keys.
 ///
 /// A write is refused if a field would not load. A field is stored even if `skip_serializing_if` omits it.
-/// Fields with `skip` or `skip_serializing` are not state.
+/// Fields with `skip` or `skip_serializing` are not state. Neither is a field of type `abide::Provided<T>`, which holds
+/// a dependency.
 ///
 /// # Options
 /// All are optional. Durations are `500ms`, `10s`, `5m`, `2h`, `7d`; rates `100/s`, `5/m`, `10/30s`.
@@ -108,7 +111,8 @@ pub fn object(options: TokenStream, item: TokenStream) -> TokenStream {
 
 /// Makes a struct a service: handlers without key and state.
 ///
-/// Each invocation gets an instance by `Default`, which is derived unless it is derived already.
+/// Each invocation gets an instance by `Default`, which is derived unless it is derived already. A field of type
+/// `abide::Provided<T>` holds a dependency.
 /// `#[service(bound_with)]` leaves making instances to the function given to `bind_with`. Further options are those of
 /// [`macro@object`] that do not concern state.
 #[proc_macro_attribute]
@@ -191,6 +195,24 @@ pub fn helper(options: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_derive(IndexValue)]
 pub fn derive_index_value(item: TokenStream) -> TokenStream {
     index_value::expand(item.into()).unwrap_or_else(syn::Error::into_compile_error).into()
+}
+
+/// Implements `HandlerError`, and the conversions that `?` needs in a flow.
+///
+/// | attribute | meaning |
+/// |---|---|
+/// | `#[code(402)]` on a variant | its HTTP status, from 400 to 599; a constant works too |
+/// | `#[code(402)]` on the type | the status of a struct, or of the variants without their own |
+/// | `#[code(transparent)]` on a variant | It wraps another `HandlerError`, and has that error's status. |
+///
+/// A variant whose only field is a `Terminal` needs no code. With it, `?` converts the errors of steps, sleeps, calls,
+/// transactions and timeouts. A callee's error stays itself if it has this type, and enters the `transparent` variant
+/// for its type if there is one. Every other failure enters the `Terminal` variant with its code and message.
+///
+/// The trait `HandlerError` has an example.
+#[proc_macro_derive(HandlerError, attributes(code))]
+pub fn derive_handler_error(item: TokenStream) -> TokenStream {
+    handler_error::expand(item.into()).unwrap_or_else(syn::Error::into_compile_error).into()
 }
 
 /// Makes an async function a test that runs in a world of `abide::testing`: the real engine in memory, with a virtual

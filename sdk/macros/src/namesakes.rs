@@ -25,12 +25,13 @@ impl Namesakes {
     }
 
     /// If `method` is no handler despite the names of its parameter types, returns the assertions that confirm it.
-    pub(crate) fn plain_method(&self, method: &ImplItemFn) -> Option<TokenStream> {
+    pub(crate) fn plain_method(&self, method: &ImplItemFn, may_be_helper: bool) -> Option<TokenStream> {
         let is_marked = method.attrs.iter().any(|attribute| attribute.path().is_ident("handler"));
         if is_marked || candidates(method).any(is_named_context) {
             return None;
         }
         let (span, message) = match signature::read(method, false) {
+            Err(error) if may_be_helper => (error.span(), crate::helper::advice(method, &error).to_string()),
             Err(error) => (error.span(), error.to_string()),
             Ok(Some(signature)) if candidates(method).all(|input| self.0.contains(&spelling(input))) => {
                 (signature.context, "another method takes this context by value: borrow it there".to_owned())

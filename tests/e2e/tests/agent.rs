@@ -45,6 +45,7 @@ async fn page_through_reload_kill_stop_and_approval_shows_each_part_once() {
     let mut cluster = Plan::new(AGENT).env("MODEL_URL", "").start(1).await;
     tab.open(&format!("{}/#one", cluster.node(0).ingress.base())).await;
     tab.sees("The model is a script").await;
+    tab.sees("has no login").await;
 
     tab.click("", "Count to 2,000").await;
     let before_reload = counts_beyond(&tab, COUNT_MIN).await;
@@ -66,6 +67,8 @@ async fn page_through_reload_kill_stop_and_approval_shows_each_part_once() {
 
     say(&tab, "Send Ada an email").await;
     tab.sees("needs your approval").await;
+    say(&tab, "And then?").await;
+    tab.sees("And then?").await;
     tab.write("", "title", MARKUP).await;
     tab.click("", "Rename").await;
     tab.sees(MARKUP).await;

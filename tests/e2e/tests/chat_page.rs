@@ -137,6 +137,7 @@ async fn two_tabs_with_the_leader_killed_show_the_same_history() {
     bob.click("", "Leave").await;
     shows_members(&ada, json!(["ada"])).await;
     bob.sees("Your name").await;
+    bob.sees("has no login").await;
     join(&bob, &cluster, 1, "cyd").await;
     shows(&bob, &stored).await;
 }

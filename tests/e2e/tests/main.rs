@@ -72,6 +72,7 @@ mod shutdown;
 mod single_faults;
 mod slow_disk;
 mod snapshot_restore;
+mod sockets;
 mod sql;
 mod startup;
 mod supervision;

@@ -30,11 +30,11 @@ async fn startup_lines_name_the_ui_the_services_the_release_and_the_log() {
     program.set_prelude(Some("unset RUST_LOG; exec >&2"));
     let node = program.begin();
     let lines = wait::until("the hint is printed", || async {
-        Some(node.said()).filter(|lines| lines.contains("to chat")).ok_or("not yet")
+        Some(node.said()).filter(|lines| lines.contains("MODEL_KEY")).ok_or("not yet")
     })
     .await;
     let release = format!("release  {}, on abide {}\n", env!("CARGO_PKG_VERSION"), abide::VERSION);
-    for expected in ["web UI   http://127.", "services Agent, Budget, Chat\n", &release, "RUST_LOG"] {
+    for expected in ["web UI   http://127.", "services Agent, Budget, Chat\n", &release, "RUST_LOG", "has no login"] {
         assert!(lines.contains(expected), "{expected}: {lines}");
     }
 }

@@ -26,7 +26,7 @@ use prost::Message as _;
 use crate::decoded::{DecodedFlow, StepEntry};
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::index::unique;
-use crate::rule::{accept, complete, erasure, named_timer, notify, removal, signal, start, trace};
+use crate::rule::{accept, cancelled, complete, erasure, named_timer, notify, removal, signal, start, trace};
 use crate::txn::Txn;
 
 /// The attempt whose append is being applied.
@@ -275,7 +275,8 @@ fn end(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, removed: Removal) -> R
         Some(OutputResult::Failure(failure)) => Outcome::failure(failure),
         None => Outcome::failure(Failure::new(500, "the handler ended without an output")),
     };
-    let outcome = quota::with_reason(txn, &attempt.row, outcome);
+    let mut outcome = quota::with_reason(txn, &attempt.row, outcome);
+    cancelled::mark(txn, attempt.id, &attempt.row, &mut outcome)?;
     // The error of a timeout names no cause, and the flow may leave no record.
     if let Some(step) = attempt.row.retries.as_ref().and_then(|retries| retries.steps.first()) {
         let warning = RuleWarning::AbandonedStep { flow: attempt.id, error: step.message.clone() };

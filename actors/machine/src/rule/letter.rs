@@ -2,7 +2,7 @@
 //!
 //! | failure | dead letter |
 //! |---|---|
-//! | cancelled or killed; an operator's edit of a state | no |
+//! | [cancelled](super::cancelled) or killed; an operator's edit of a state | no |
 //! | an error of a workflow's `run`, whose result is retained | only for a Kafka record, which has no sender to read it |
 //! | one-way | yes |
 //! | one-way and not accepted by its target, because it is malformed or too large | yes |
@@ -13,7 +13,7 @@
 //! |---|---|---|
 //! | drop | removed | not found |
 //! | redrive | invoked again one-way under the new id, letter removed | not found |
-//! | redrive of a workflow's run, or of a rejected Kafka record | 422, the letter stays | not found |
+//! | redrive of a workflow's run, a cancelled flow or a rejected Kafka record | 422, the letter stays | not found |
 //! | redrive under an unusable id | 400 if it is malformed or of another partition, 409 if it is known; the letter stays | not found |
 //! | redrive into a full mailbox | refused, the letter stays | not found |
 //!
@@ -26,7 +26,7 @@ use abide_model::error::CANCELLED;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
 use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX};
-use abide_model::protocol::{Code, Failure, Header, Input, Notification, NotificationId, RawMessage, SIGNAL_CANCEL};
+use abide_model::protocol::{Failure, Header, Input};
 use abide_model::subscription;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{InvocationRow, Journals, LetterBounds, LetterBoundsRow, LetterRow, Letters, Table};
@@ -35,7 +35,7 @@ use bytes::Bytes;
 
 use super::accept::{self, First};
 use super::complete::EndCause;
-use super::{erasure, fresh, part, refusal};
+use super::{cancelled, erasure, fresh, part, refusal};
 use crate::txn::Txn;
 
 /// Old letters that one new letter drops or skips at most. A flood expires all at once.
@@ -57,7 +57,17 @@ pub(crate) fn leave(
         && txn.has_level(level::FAILED_RUNS_KEPT)
         && subscription::as_id(&row.invoked_by).is_none()
         && row.target.as_ref().is_some_and(|it| it.run_object().is_some());
-    if !has_no_recipient || is_edit || is_kept || cause == EndCause::Order || was_cancelled(txn, id, row, failure)? {
+    if !has_no_recipient || is_edit || is_kept || cause == EndCause::Order {
+        return Ok(());
+    }
+    let reads_journal = txn.has_level(level::RECEIVED_CANCELS);
+    let was_cancelled = reads_journal && cancelled::requested_at(txn, id, row)?.is_some();
+    let ends_as_cancelled = if reads_journal {
+        was_cancelled && outcome.is_cancellation()
+    } else {
+        has_cancel_code(txn, id, row, failure)?
+    };
+    if ends_as_cancelled {
         return Ok(());
     }
     let Some(entry) = txn.get::<Journals>(&(id, 0))? else { return Ok(()) };
@@ -67,7 +77,8 @@ pub(crate) fn leave(
     let parts = part::later(txn, id, row)?;
     let last_failure =
         last_failure.filter(|last| crate::size::fits_beside(&argument, failure, last)).cloned().map(Box::new);
-    add(txn, LetterRow { parts, last_failure, ..letter(txn, id, row, target, (argument, input.headers), failure) })
+    let letter = letter(txn, id, row, target, (argument, input.headers), failure);
+    add(txn, LetterRow { parts, last_failure, was_cancelled, ..letter })
 }
 
 /// As [`leave`], for a turn that was accepted and executed by one record.
@@ -106,22 +117,18 @@ pub(crate) fn leave_refused(txn: &mut Txn<'_>, invoke: &Invoke, failure: &Failur
     add(txn, LetterRow { parts: invoke.parts.clone(), ..letter(txn, id, &row, target, content, failure) })
 }
 
-/// Returns whether a flow failed because it was cancelled.
-fn was_cancelled(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow, failure: &Failure) -> Result<bool, ReadError> {
+/// Returns whether a cancelled flow failed with the code of a cancellation. This decides below
+/// [`level::RECEIVED_CANCELS`].
+fn has_cancel_code(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow, failure: &Failure) -> Result<bool, ReadError> {
     if failure.code != u32::from(CANCELLED.0) {
         return Ok(false);
     }
     for index in (1..row.journal_len).rev() {
-        if txn.get::<Journals>(&(id, index))?.is_some_and(|entry| is_cancel(&entry.message())) {
+        if txn.get::<Journals>(&(id, index))?.is_some_and(|entry| cancelled::is_cancel(&entry.message())) {
             return Ok(true);
         }
     }
     Ok(false)
-}
-
-fn is_cancel(message: &RawMessage) -> bool {
-    let cancel = NotificationId::SignalIndex(SIGNAL_CANCEL);
-    message.code == Code::SIGNAL && message.decode::<Notification>().is_ok_and(|signal| signal.id == Some(cancel))
 }
 
 fn letter(
@@ -148,6 +155,7 @@ fn letter(
         state_ttl_ms: row.state_ttl_ms,
         parts: Vec::new(),
         last_failure: None,
+        was_cancelled: false,
     }
 }
 
@@ -256,6 +264,13 @@ fn redrive(txn: &mut Txn<'_>, letter: LetterRow, command: &LetterCommand) -> Res
     let target = letter.target.clone().unwrap_or_default();
     if target.access() == Access::Workflow {
         let text = format!("{target} is the run of a workflow, which happens once per key: start another key");
+        return Ok(refusal::unsupported(text));
+    }
+    if letter.was_cancelled {
+        let text = format!(
+            "{target} was cancelled and then failed to undo its work, so a redrive would run a cancelled request: \
+             finish the undo yourself, and drop the letter"
+        );
         return Ok(refusal::unsupported(text));
     }
     if target.access() == Access::Exclusive && target.key.is_none() && txn.has_level(level::SUBSCRIPTIONS) {

@@ -532,6 +532,10 @@ pub struct LetterRow {
     /// As [`CompletionRow::last_failure`].
     #[prost(message, optional, boxed, tag = "14")]
     pub last_failure: Option<Box<Failure>>,
+    /// Whether the flow failed after its cancellation, so it must not run again. Since
+    /// [`crate::level::RECEIVED_CANCELS`].
+    #[prost(bool, tag = "15")]
+    pub was_cancelled: bool,
 }
 
 /// The range of a service's dead letter numbers.

@@ -239,3 +239,18 @@ fn system_zone_data_changes_rules_but_not_the_set_of_names() {
     let hours = |name| Some(find_zone(name, &system).ok()?.to_offset(Timestamp::UNIX_EPOCH).seconds() / 3_600);
     assert_eq!(["japan", "Europe/Berlin", "Poland", "localtime"].map(hours), [Some(5), Some(1), Some(1), None]);
 }
+
+#[test]
+fn run_under_another_clock_or_other_rules_does_not_repeat() {
+    const HOUR_S: i32 = 3_600;
+    let nightly = Cron::new("0 2 * * *", "UTC").unwrap();
+    let tomorrow = Some(at("2026-01-02T02:00:00Z"));
+    let due = at("2026-01-01T02:00:00Z");
+    assert_eq!(nightly.next_after_run(due, 0, at("2026-01-01T01:59:00Z")), tomorrow, "the clock is behind");
+
+    // The earlier rules had the zone one hour ahead, so its 02:00 has already run.
+    let due = at("2026-01-01T01:00:00Z");
+    assert_eq!(nightly.next_after_run(due, HOUR_S, due), tomorrow);
+    let hourly = Cron::new("0 * * * *", "UTC").unwrap();
+    assert_eq!(hourly.next_after_run(due, HOUR_S, due), Some(at("2026-01-01T02:00:00Z")));
+}

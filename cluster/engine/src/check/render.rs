@@ -12,6 +12,19 @@ impl Display for CheckReport {
         section(f, "Findings while both builds run, as in every rolling deploy", of_deploy)?;
         section(f, "Risks of a rollback", of_rollback)?;
         section(f, "Notes", &self.notes)?;
+        self.write_verdicts(f)
+    }
+}
+
+impl CheckReport {
+    /// Returns the text for a check that has passed. It names the risks and notes only by their ids.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn summary(&self) -> impl Display + '_ {
+        Summary(self)
+    }
+
+    fn write_verdicts(&self, f: &mut Formatter<'_>) -> fmt::Result {
         if let Some(advice) = &self.advice {
             writeln!(f, "Advice: {advice}.\n")?;
         }
@@ -35,6 +48,20 @@ impl Display for CheckReport {
             Verdict::Unknown => "Rollback: unknown",
             Verdict::Unsafe => "Rollback: not safe",
         })
+    }
+}
+
+struct Summary<'a>(&'a CheckReport);
+
+impl Display for Summary<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        for (title, findings) in [("Risks of a rollback", &self.0.rollback.risks), ("Notes", &self.0.notes)] {
+            if !findings.is_empty() {
+                let ids: Vec<_> = findings.iter().map(|finding| finding.id.as_str()).collect();
+                writeln!(f, "{title}: {}", Escaped(&ids.join(", ")))?;
+            }
+        }
+        self.0.write_verdicts(f)
     }
 }
 

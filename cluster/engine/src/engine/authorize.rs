@@ -190,6 +190,11 @@ impl Authorizer {
         Ok(self.check_peer_rights(service, handler, &requester)?)
     }
 
+    /// Refuses a handler that is private only on other nodes.
+    pub(crate) fn check_public_elsewhere(&self, subject: RuleSubject<'_>) -> Result<(), Refusal> {
+        self.router.host().format().peer_rules().check_public(subject)
+    }
+
     fn check_peer_rights(&self, service: &str, handler: &str, requester: &Requester) -> Result<(), Refusal> {
         let rules = self.router.host().format().peer_rules();
         if !rules.is_empty()
@@ -527,7 +532,7 @@ fn needs_second_check(request: &GuardedRequest, outcome: &Outcome) -> bool {
 
 /// Returns whether a failure has only the word by which clients recognize a cancellation or a kill.
 fn is_bare_order(outcome: &Outcome) -> bool {
-    outcome.is_cancellation()
+    outcome.is_bare_cancellation()
         || matches!(&outcome.kind, Some(OutcomeKind::Failure(failure)) if failure.message == KILLED_MESSAGE)
 }
 

@@ -4,7 +4,7 @@ mod batch;
 
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
 
 use abide_api::Identity;
@@ -13,6 +13,7 @@ use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::index::IndexQuery;
 use abide_sdk::client::{
     Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, SignalResult, Stop, Transport, TransportError,
+    TypedHandlers,
 };
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -22,11 +23,16 @@ use crate::client::LocalTransport;
 use crate::request::permission;
 
 pub(super) struct WorldTransport {
-    pub(super) shared: Arc<Shared>,
-    pub(super) caller: Option<Identity>,
+    shared: Arc<Shared>,
+    caller: Option<Identity>,
+    typed: TypedHandlers,
 }
 
 impl WorldTransport {
+    pub(super) fn new(shared: &Arc<Shared>, caller: Option<Identity>) -> Self {
+        Self { shared: Arc::clone(shared), caller, typed: TypedHandlers::default() }
+    }
+
     /// Adds an idempotency key, unless the request has one, only reads, or runs a workflow. Returns whether it added
     /// one.
     fn make_repeatable(&self, request: &mut OutgoingRequest) -> bool {
@@ -73,7 +79,7 @@ impl WorldTransport {
 
     async fn is_known(&self, id: InvocationId) -> Result<bool, TransportError> {
         // The test did not request this result, so the caller's permissions do not apply.
-        let trusted = Self { shared: Arc::clone(&self.shared), caller: None };
+        let trusted = Self::new(&self.shared, None);
         match trusted.ask(|transport| transport.output(id)).await {
             Ok(_) | Err(TransportError::Failure(_)) => Ok(true),
             Err(TransportError::NotFound { .. }) => Ok(false),
@@ -93,6 +99,7 @@ impl WorldTransport {
                 return Err(TransportError::Overloaded { message: "the world has ended".into(), retry_after: None });
             };
             transport.caller.clone_from(&self.caller);
+            transport.typed.clone_from(&self.typed);
             let mut answer = ask(&transport);
             let answer = poll_fn(|cx| {
                 let polled = answer.as_mut().poll(cx);
@@ -119,12 +126,14 @@ impl WorldTransport {
     ) -> BoxStream<Result<Bytes, TransportError>> {
         let shared = Arc::clone(&self.shared);
         let caller = self.caller.clone();
+        let typed = self.typed.clone();
         let mut current = None;
         Box::pin(stream::poll_fn(move |cx| {
             let incarnation = shared.incarnation();
             if current.as_ref().is_none_or(|(subscribed, _)| *subscribed != incarnation) {
                 let Some(mut transport) = shared.transport() else { return Poll::Ready(None) };
                 transport.caller.clone_from(&caller);
+                transport.typed.clone_from(&typed);
                 current = Some((incarnation, subscribe(&transport)));
             }
             let polled = current.as_mut().map_or(Poll::Ready(None), |(_, results)| results.poll_next_unpin(cx));
@@ -200,14 +209,19 @@ impl Transport for WorldTransport {
     }
 
     fn acting_as(&self, name: &str, claims: &[&str]) -> Result<Arc<dyn Transport>, TransportError> {
-        Ok(Arc::new(Self {
-            shared: Arc::clone(&self.shared),
-            caller: Some(permission::vouched_identity(name, claims)),
-        }))
+        Ok(Arc::new(Self::new(&self.shared, Some(permission::vouched_identity(name, claims)))))
+    }
+
+    fn for_typed_requests(&self, typed: TypedHandlers) -> Option<Arc<dyn Transport>> {
+        Some(Arc::new(Self { typed, ..Self::new(&self.shared, self.caller.clone()) }))
     }
 
     fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {
         self.follow(move |transport| transport.watch(request.clone()))
+    }
+
+    fn follow_log(&self, request: OutgoingRequest, next: Arc<AtomicU64>) -> BoxStream<Result<Bytes, TransportError>> {
+        self.follow(move |transport| transport.follow_log(request.clone(), Arc::clone(&next)))
     }
 
     fn query_index(&self, query: IndexQuery) -> BoxFuture<'_, Result<Bytes, TransportError>> {

@@ -66,7 +66,8 @@ pub(super) enum IngressError {
     )]
     TooMany,
     #[error(
-        "too many watchers, in total or from your address (three quarters of `ingress.connections_max`); try again later"
+        "too many watchers and sockets, in total or from your address (three quarters of `ingress.connections_max`); \
+         try again later"
     )]
     TooManyWatchers,
     #[error("the argument of a subscription exceeds the limit of {} bytes", super::subscriptions::ARGUMENT_BYTES_MAX)]

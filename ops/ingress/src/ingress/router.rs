@@ -23,6 +23,7 @@ use http::request::Parts;
 use http::{Method, Request, StatusCode, Version, header};
 use http_body::Body as _;
 use http_body_util::{BodyStream, Either, Full, StreamBody};
+use hyper::upgrade::OnUpgrade;
 use percent_encoding::percent_decode_str;
 use tower_service::Service;
 
@@ -30,7 +31,7 @@ use super::directory::PLATFORM;
 use super::error::IngressError;
 use super::live::{self, EVENT_STREAM, LiveBody};
 use super::{Ingress, IngressState, answer, request};
-use crate::listener::{OpenResponse, RequestBody};
+use crate::listener::{OpenResponse, RequestBody, SocketSlots};
 use crate::shares::Reservation;
 
 /// Builds the program's router while the node starts.
@@ -72,6 +73,12 @@ impl RouterContext {
 #[derive(Clone, Copy)]
 struct Unmatched;
 
+struct AdmittedRequest {
+    body: Bytes,
+    /// `None` unless the request asks for a WebSocket.
+    socket: Option<SocketSlots>,
+}
+
 /// A program's router, ready to serve.
 pub(super) struct ProgramRouter {
     /// Receives GET and HEAD requests.
@@ -103,12 +110,15 @@ impl ProgramRouter {
         let (head, body) = request.into_parts();
         let mut slot = state.request_slots.reservation(client);
         let response = match state.admit_to_router(&head, body, &mut slot).await {
-            Ok(body) => {
-                let response = self.dispatch(client, head.clone(), body.clone()).await;
+            Ok(AdmittedRequest { body, socket }) => {
+                let mut response = self.dispatch(client, head.clone(), body.clone()).await;
                 if response.extensions().get::<Unmatched>().is_some() {
-                    drop((slot, in_flight));
+                    drop((slot, in_flight, socket));
                     let answer = state.answer(client, Request::from_parts(head, Full::new(body))).await;
                     return live::with_events(answer).map(ListenerBody::Left);
+                }
+                if let Some(slots) = socket.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
+                    response.extensions_mut().insert(slots);
                 }
                 track_streaming(response, state.stopping.clone()).map(ListenerBody::Right)
             }
@@ -136,6 +146,10 @@ impl ProgramRouter {
         for name in caller::IDENTITY_HEADERS {
             head.headers.remove(name);
         }
+        // The listener can limit and close only those upgrades whose protocol it knows.
+        if !asks_for_socket(&head) {
+            head.extensions.remove::<OnUpgrade>();
+        }
         head.extensions.insert(ConnectInfo(SocketAddr::new(client, 0)));
         let request = Request::from_parts(head, axum::body::Body::from(body));
         // A router is always ready, so `poll_ready` is not needed.
@@ -160,22 +174,38 @@ impl IngressState {
             || self.engine.code_elsewhere(&name, None).is_some()
     }
 
-    /// Applies the origin policy and the limits of the listener, and returns the whole body.
+    /// Applies the origin policy and the limits of the listener, and reads the whole body.
     async fn admit_to_router(
         &self,
         head: &Parts,
         body: RequestBody,
         slot: &mut Reservation,
-    ) -> Result<Bytes, IngressError> {
+    ) -> Result<AdmittedRequest, IngressError> {
         self.origins.check(&head.method, &head.uri, &head.headers)?;
         if !slot.grow(1) {
             return Err(IngressError::TooMany);
         }
         request::check_head(head)?;
+        let socket = asks_for_socket(head).then(|| self.socket_slots(slot.client())).transpose()?;
         // A waiting HTTP/2 body would block the other streams of its connection.
         let waits = head.version < Version::HTTP_2;
-        Ok(self.uploads.read(slot.client(), body, waits).await?)
+        Ok(AdmittedRequest { body: self.uploads.read(slot.client(), body, waits).await?, socket })
     }
+
+    /// Counts a socket like a watch. Neither can be evicted, so together they must leave connections for calls.
+    fn socket_slots(&self, client: IpAddr) -> Result<SocketSlots, IngressError> {
+        let mut slots = [self.watcher_slots.reservation(client), self.open_responses.reservation(client)];
+        if slots.iter_mut().all(|slot| slot.grow(1)) {
+            Ok(SocketSlots::new(slots))
+        } else {
+            Err(IngressError::TooManyWatchers)
+        }
+    }
+}
+
+fn asks_for_socket(head: &Parts) -> bool {
+    let protocol = head.headers.get(header::UPGRADE);
+    head.version == Version::HTTP_11 && protocol.is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(b"websocket"))
 }
 
 /// Keeps the connection of a silent streaming response from counting as idle. Server-sent events end at `stopping`,

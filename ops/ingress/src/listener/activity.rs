@@ -1,10 +1,13 @@
 //! Tracks whether a connection is in use.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+use super::socket::{SocketRelay, SocketSlots};
 
 /// Idle time before a connection may be evicted. Evicting a busy client between two requests would lose the second.
 pub(super) const EVICTION_AGE: Duration = Duration::from_millis(250);
@@ -12,6 +15,14 @@ pub(super) const EVICTION_AGE: Duration = Duration::from_millis(250);
 const LARGE_WRITE_BYTES: usize = 16 << 10;
 /// Replaces [`EVICTION_AGE`] after a large write, because the rest of the response may be waiting for flow control.
 const LARGE_WRITE_EVICTION_AGE: Duration = Duration::from_secs(10);
+
+/// The parts of a WebSocket on their way to the connection's task. That task takes them, because the program can keep
+/// the activity alive after the client has left.
+#[derive(Default)]
+pub(super) struct UpgradeParts {
+    pub(super) slots: Option<SocketSlots>,
+    pub(super) relay: Option<Box<SocketRelay>>,
+}
 
 pub(super) struct ConnectionActivity {
     /// Requests with a complete head. The count wraps.
@@ -25,6 +36,9 @@ pub(super) struct ConnectionActivity {
     pub(super) stopping: AtomicBool,
     /// Notified when the connection should close to make room.
     pub(super) evicted: Notify,
+    /// Set by the response that makes the connection a WebSocket.
+    is_socket: AtomicBool,
+    upgrade: Mutex<UpgradeParts>,
     opened: Instant,
     /// Microseconds after `opened` from which the connection may be evicted.
     protected_us: AtomicU64,
@@ -39,11 +53,26 @@ impl ConnectionActivity {
             blocked: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             evicted: Notify::new(),
+            is_socket: AtomicBool::new(false),
+            upgrade: Mutex::default(),
             opened: Instant::now(),
             protected_us: AtomicU64::new(0),
         };
         activity.touch();
         activity
+    }
+
+    pub(super) fn is_socket(&self) -> bool {
+        self.is_socket.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn become_socket(&self, slots: SocketSlots) {
+        self.upgrade().slots = Some(slots);
+        self.is_socket.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn upgrade(&self) -> MutexGuard<'_, UpgradeParts> {
+        self.upgrade.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Restarts the idle time that must pass before an eviction.
@@ -61,7 +90,8 @@ impl ConnectionActivity {
     /// Returns the time from which the connection may be evicted, or `None` while it is busy.
     pub(super) fn evictable_at(&self) -> Option<Instant> {
         let idle = self.in_flight.load(Ordering::Relaxed) == 0 && !self.blocked.load(Ordering::Relaxed);
-        idle.then(|| self.opened + Duration::from_micros(self.protected_us.load(Ordering::Relaxed)))
+        (idle && !self.is_socket())
+            .then(|| self.opened + Duration::from_micros(self.protected_us.load(Ordering::Relaxed)))
     }
 
     pub(super) fn is_evictable(&self) -> bool {

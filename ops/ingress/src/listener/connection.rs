@@ -8,6 +8,7 @@
 
 use std::convert::Infallible;
 use std::error::Error;
+use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
@@ -17,21 +18,25 @@ use std::time::Duration;
 use abide_engine::metrics::Rejection;
 use abide_engine::shutdown::Stop;
 use abide_model::limits;
+use futures_util::future::Either;
 use futures_util::{Stream, stream};
 use http::{HeaderValue, Request, Response, Version, header};
 use hyper::body::{Body, Incoming};
+use hyper::server::conn::http1;
 use hyper::service::Service;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto::Builder;
+use hyper_util::server::conn::auto::{self, Builder};
 use metrics::Gauge;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::activity::ConnectionActivity;
+use super::activity::{ConnectionActivity, UpgradeParts};
 use super::body::{DrainingService, RequestBody};
 use super::progress::TrackedStream;
+use super::socket::SocketSlots;
 use super::stream::ClientStream;
+use super::upgrade::UpgradableStream;
 use super::{ListenerSettings, ListenerTls};
 
 /// Maximum concurrent streams of an HTTP/2 connection.
@@ -60,7 +65,7 @@ const _: () = assert!(H2_HEADER_BYTES_MAX as usize > limits::HEADER_BYTES_MAX);
 pub(super) struct HttpServer {
     builder: Builder<TokioExecutor>,
     /// Skips the detection of HTTP/2, whose short first read makes hyper double the connection's buffer.
-    http1_builder: Builder<TokioExecutor>,
+    http1_builder: http1::Builder,
     settings: ListenerSettings,
     tls: Option<Arc<ListenerTls>>,
     stop: Stop,
@@ -71,7 +76,7 @@ impl HttpServer {
     pub(super) fn new(settings: ListenerSettings, tls: Option<Arc<ListenerTls>>, stop: Stop) -> Self {
         Self {
             builder: builder(),
-            http1_builder: builder().http1_only(),
+            http1_builder: http1_builder(),
             settings,
             tls,
             stop,
@@ -118,12 +123,16 @@ impl HttpServer {
         let _open = Decrement(open.clone());
         // Responses are written whole, so Nagle's algorithm would only delay them.
         let _ = stream.set_nodelay(true);
-        let builder =
-            if self.tls.is_none() && starts_with_get(&stream).await { &self.http1_builder } else { &self.builder };
+        let is_http1 = self.tls.is_none() && starts_with_get(&stream).await;
         let Some(stream) = self.establish(stream, &activity).await else { return };
         let service = ObservedService { inner: DrainingService(service), activity: Arc::clone(&activity) };
-        let io = TokioIo::new(TrackedStream::new(stream, Arc::clone(&activity), Arc::clone(&self.half_closed)));
-        let mut connection = pin!(builder.serve_connection(io, service));
+        let stream = TrackedStream::new(stream, Arc::clone(&activity), Arc::clone(&self.half_closed));
+        let io = TokioIo::new(UpgradableStream::new(stream, Arc::clone(&activity)));
+        let mut connection = pin!(if is_http1 {
+            Either::Left(self.http1_builder.serve_connection(io, service).with_upgrades())
+        } else {
+            Either::Right(self.builder.serve_connection_with_upgrades(io, service))
+        });
         let mut stopped = pin!(self.stop.requested());
         let mut evicted = pin!(activity.evicted.notified());
         let period = *stall_timeout.min(idle_timeout);
@@ -140,7 +149,10 @@ impl HttpServer {
                     activity.stopping.store(true, Ordering::Relaxed);
                     tick.as_mut().reset(Instant::now() + LINGER_TIME);
                 }
-                ended = &mut connection => break ended,
+                ended = poll_fn(|cx| match connection.as_mut().as_pin_mut() {
+                    Either::Left(http1) => http1.poll(cx).map_err(Into::into),
+                    Either::Right(detected) => detected.poll(cx),
+                }) => break ended,
                 () = &mut evicted => {
                     evicted.set(activity.evicted.notified());
                     if activity.is_evictable() {
@@ -150,7 +162,7 @@ impl HttpServer {
                         // One more pass sends HTTP/2's GOAWAY. A new client is waiting, so the reply is not awaited.
                         closing = Closing::Idle;
                         rejections.count(Rejection::Evicted);
-                        connection.as_mut().graceful_shutdown();
+                        shut_down(connection.as_mut());
                         activity.evicted.notify_one();
                     }
                 }
@@ -168,12 +180,12 @@ impl HttpServer {
                         }
                         Closing::Linger => {
                             closing = Closing::Stop;
-                            connection.as_mut().graceful_shutdown();
+                            shut_down(connection.as_mut());
                             period
                         }
                         Closing::No if idle && (stalled || idle_for >= *idle_timeout) => {
                             closing = Closing::Idle;
-                            connection.as_mut().graceful_shutdown();
+                            shut_down(connection.as_mut());
                             CLOSE_TIME
                         }
                         Closing::No | Closing::Idle | Closing::Stop => period,
@@ -187,7 +199,34 @@ impl HttpServer {
                 rejections.count(Rejection::Malformed);
             }
             tracing::debug!(target: "abide_node::listener::connection", %error, "a connection ended with an error");
+            return;
         }
+        let UpgradeParts { slots: _slots, relay } = std::mem::take(&mut *activity.upgrade());
+        if let Some(relay) = relay {
+            // Boxed, so that the tasks of other connections stay small.
+            Box::pin(relay.run(&self.stop, *idle_timeout)).await;
+        }
+    }
+}
+
+/// A connection that is known to use HTTP/1, or one whose version hyper detects.
+type HttpConnection<'a, S> = Either<
+    http1::UpgradeableConnection<TokioIo<UpgradableStream>, S>,
+    auto::UpgradeableConnection<'a, TokioIo<UpgradableStream>, S, TokioExecutor>,
+>;
+
+/// Starts a graceful shutdown.
+fn shut_down<S, B>(connection: Pin<&mut HttpConnection<'_, S>>)
+where
+    S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
+    S::Future: Send + 'static,
+    B: Body + Send + 'static,
+    B::Data: Send,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
+    match connection.as_pin_mut() {
+        Either::Left(http1) => http1.graceful_shutdown(),
+        Either::Right(detected) => detected.graceful_shutdown(),
     }
 }
 
@@ -197,6 +236,13 @@ async fn starts_with_get(stream: &TcpStream) -> bool {
     matches!(timeout(PEEK_TIME, stream.peek(&mut first)).await, Ok(Ok(1))) && first == *b"G"
 }
 
+fn http1_builder() -> http1::Builder {
+    let mut builder = http1::Builder::new();
+    builder.max_buf_size(BUFFER_BYTES_MAX);
+    builder
+}
+
+/// HTTP/2 does not offer WebSockets (RFC 8441), so browsers open an HTTP/1.1 connection for each of them.
 fn builder() -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().max_buf_size(BUFFER_BYTES_MAX);
@@ -263,7 +309,9 @@ impl<B, E, F: Future<Output = Result<Response<B>, E>>> Future for ObservedFuture
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = self.project();
         this.inner.poll(cx).map_ok(|mut response| {
-            if *this.is_http1 && this.end.0.stopping.load(Ordering::Relaxed) {
+            if let Some(slots) = response.extensions_mut().remove::<SocketSlots>() {
+                this.end.0.become_socket(slots);
+            } else if *this.is_http1 && this.end.0.stopping.load(Ordering::Relaxed) {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             if let Some(open) = response.extensions_mut().remove::<OpenResponse>() {

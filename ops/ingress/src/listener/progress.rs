@@ -35,6 +35,10 @@ impl TrackedStream {
         Self { stream, activity, permits, half_closed: None }
     }
 
+    pub(super) fn into_inner(self) -> ClientStream {
+        self.stream
+    }
+
     /// Resolves once no request is in flight or the client counts as disconnected.
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.activity.in_flight.load(Ordering::Relaxed) == 0 {

@@ -50,6 +50,13 @@ impl ClientStream {
         tokio::io::copy(&mut self, &mut tokio::io::sink()).await.map(drop)
     }
 
+    pub(super) fn tcp(&self) -> &TcpStream {
+        match self {
+            Self::Plain(stream) => stream,
+            Self::Tls(stream) => stream.get_ref().0,
+        }
+    }
+
     fn writer(&mut self) -> Pin<&mut (dyn AsyncWrite + Unpin)> {
         match self {
             Self::Plain(stream) => Pin::new(stream),

@@ -11,6 +11,7 @@ Checks this build against the stored data and the unfinished work of a cluster. 
 Options:
   --check SOURCE      the admin URL of a node, or the location of snapshots (the value of `snapshot.to`)
   --json              print the report as JSON
+  --details           explain each risk and note, even if the check passes
   --accept ID         treat this finding or risk as a note, for example `hidden:Cart.coupon`; may be repeated
   --require-rollback  also fail unless a rollback is safe
   --show-values       quote the stored values that cause findings; they may be personal data, so avoid it in CI
@@ -41,6 +42,7 @@ pub(super) enum FlagError {
 pub(super) struct CheckFlags {
     pub(super) source: String,
     pub(super) is_json: bool,
+    pub(super) shows_details: bool,
     pub(super) accepted: Vec<String>,
     pub(super) requires_rollback: bool,
     pub(super) shows_values: bool,
@@ -65,6 +67,7 @@ impl CheckFlags {
             match name {
                 "--check" => flags.source = value()?,
                 "--json" if given.is_none() => flags.is_json = true,
+                "--details" if given.is_none() => flags.shows_details = true,
                 "--accept" => flags.accepted.push(value()?),
                 "--require-rollback" if given.is_none() => flags.requires_rollback = true,
                 "--show-values" if given.is_none() => flags.shows_values = true,

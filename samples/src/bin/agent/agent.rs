@@ -7,19 +7,18 @@ use abide::prelude::*;
 use schemars::JsonSchema;
 
 use crate::budget::Budget;
+use crate::chat::{self, Chat};
 use crate::model::{Message, Model, Reply, ToolCall, step_error};
-use crate::{chat, tools};
+use crate::{history, tools};
 
 /// Calls of the model for one question.
 const ROUNDS_MAX: usize = 25;
-/// The model receives at most this many of the newest messages.
-const HISTORY_MAX: usize = 256;
 const MODEL_ATTEMPTS_MAX: u32 = 8;
 const TOOL_ATTEMPTS_MAX: u32 = 3;
 pub(crate) const APPROVAL_TIME: Duration = Duration::from_secs(3_600);
 
 // One answer must fit, or the model would lose its question.
-const _: () = assert!(ROUNDS_MAX * (1 + tools::CALLS_MAX) < HISTORY_MAX);
+const _: () = assert!(ROUNDS_MAX * (1 + tools::CALLS_MAX) < history::MESSAGES_MAX);
 
 // ANCHOR: state
 #[object]
@@ -30,8 +29,7 @@ pub(crate) struct Agent {
     events: Log<Event>,
     running: Option<InvocationId>,
     approval: Option<NumberedCall>,
-    #[serde(skip)]
-    pub(crate) model: Option<Arc<dyn Model>>,
+    model: abide::Provided<Arc<dyn Model>>,
 }
 // ANCHOR_END: state
 
@@ -77,6 +75,9 @@ impl Agent {
         self.running = Some(cx.id());
         self.approval = None;
         self.events.push(Event::Question(question.clone()));
+        if cx.changed("waiting questions") {
+            cx.object::<Chat>(cx.key_str()).begin(question.clone()).send();
+        }
         self.messages.push(Message::User { text: question });
         let result = self.converse(cx).await;
         self.running = None;
@@ -143,11 +144,11 @@ impl Agent {
     // ANCHOR: model
     #[abide::helper]
     async fn call_model(&mut self, cx: &mut Flow) -> Result<Reply, Terminal> {
-        let model = self.model.clone().expect("`bind_prepared` sets the model");
+        let model = Arc::clone(&self.model);
         let messages = &self.messages;
         cx.run_streaming("model", &mut self.events, Event::Discard, |output| async move {
-            let history = newest(messages);
-            model.reply(history, &|text| output.push(Event::Text(text))).await.map_err(step_error)
+            let newest = history::newest(messages);
+            history::send(&*model, newest, &|text| output.push(Event::Text(text))).await.map_err(step_error)
         })
         .retry(RetryPolicy::attempts(MODEL_ATTEMPTS_MAX))
         .await
@@ -195,17 +196,11 @@ impl Agent {
 
     /// Stores a reply together with its outcomes, because providers refuse a conversation with an unanswered call.
     fn remember(&mut self, reply: Reply, outcomes: &[Result<String, Terminal>]) {
-        self.messages.push(Message::Assistant { text: reply.text, calls: reply.calls.clone() });
+        self.messages.push(Message::Assistant { text: reply.text, calls: reply.calls.clone(), extras: reply.extras });
         for (call, outcome) in reply.calls.into_iter().zip(outcomes) {
             let text = outcome.clone().unwrap_or_else(|error| format!("error: {}", error.message));
             self.events.push(Event::Outcome(text.clone()));
             self.messages.push(Message::Tool { call_id: call.id, text });
         }
     }
-}
-
-/// Returns the newest messages. They start with a question, so that no outcome lacks its call.
-fn newest(messages: &Log<Message>) -> Vec<Message> {
-    let reversed: Vec<_> = messages.iter().rev().take(HISTORY_MAX).collect();
-    reversed.into_iter().rev().skip_while(|message| !matches!(message, Message::User { .. })).collect()
 }

@@ -6,6 +6,8 @@ use crate::agent::Agent;
 
 const QUESTION_CHARS_MAX: usize = 20_000;
 const TITLE_CHARS_MAX: usize = 60;
+/// The page shows this many waiting questions. The agent answers all of them.
+const WAITING_MAX: usize = 32;
 
 // ANCHOR: chat
 #[object(index(by_tenant(tenant, asked_at, title), public))]
@@ -13,6 +15,8 @@ pub(crate) struct Chat {
     tenant: String,
     asked_at: Millis,
     title: String,
+    /// The questions that the agent has not begun to answer, oldest first.
+    waiting: Vec<String>,
 }
 
 #[handlers]
@@ -24,8 +28,24 @@ impl Chat {
         if self.title.is_empty() {
             self.title = question.chars().take(TITLE_CHARS_MAX).collect();
         }
+        if self.waiting.len() == WAITING_MAX {
+            self.waiting.remove(0);
+        }
+        self.waiting.push(question.clone());
         cx.object::<Agent>(cx.key()).answer(question).send();
         Ok(())
+    }
+
+    /// Also removes the earlier questions, because an operator may have cancelled their answers.
+    #[handler(private)]
+    fn begin(&mut self, _cx: &mut Turn, question: String) {
+        if let Some(place) = self.waiting.iter().position(|waiting| *waiting == question) {
+            self.waiting.drain(..=place);
+        }
+    }
+
+    fn waiting(&self, _cx: &Read) -> Vec<String> {
+        self.waiting.clone()
     }
 
     fn rename(&mut self, _cx: &mut Turn, title: String) -> Result<(), Terminal> {

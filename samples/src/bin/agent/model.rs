@@ -1,15 +1,28 @@
 //! The conversation, and the interface of a model.
 
+use std::collections::BTreeMap;
+
 use abide::prelude::*;
 use futures_util::future::LocalBoxFuture;
 use schemars::JsonSchema;
+use serde_json::{Map, Value};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Message {
-    User { text: String },
-    Assistant { text: String, calls: Vec<ToolCall> },
-    Tool { call_id: String, text: String },
+    User {
+        text: String,
+    },
+    Assistant {
+        text: String,
+        calls: Vec<ToolCall>,
+        #[serde(default)]
+        extras: Extras,
+    },
+    Tool {
+        call_id: String,
+        text: String,
+    },
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -20,10 +33,22 @@ pub(crate) struct ToolCall {
     pub(crate) arguments: String,
 }
 
+/// The members of a reply that only its provider knows, such as reasoning and its signature. The provider needs them back.
+///
+/// They are not part of [`ToolCall`], because the page receives that type.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Extras {
+    pub(crate) message: Map<String, Value>,
+    /// By the place of the call in the reply.
+    pub(crate) calls: BTreeMap<usize, Map<String, Value>>,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reply {
     pub(crate) text: String,
     pub(crate) calls: Vec<ToolCall>,
+    #[serde(default)]
+    pub(crate) extras: Extras,
     /// The tokens of the request and the reply, if the provider reports them.
     pub(crate) tokens: Option<u64>,
     /// Why the provider ended the reply early. Its tokens still count, but its calls may be incomplete.
@@ -42,7 +67,7 @@ pub(crate) trait Model: Send + Sync {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ModelError {
     #[error("the model is unavailable ({status})")]
-    Busy { status: u16, retry_after: Option<String> },
+    Busy { status: u16, retry_after: Option<String>, body: String },
     #[error("the model refused the request ({status})")]
     Refused { status: u16, body: String },
     #[error("the model failed during its reply")]

@@ -9,8 +9,9 @@ use hyper::{Method, Request, Response, Uri};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
+use crate::deltas::PartialReply;
 use crate::model::{Message, Model, ModelError, OnText, Reply, ToolCall};
 use crate::tools;
 
@@ -18,7 +19,10 @@ const INSTRUCTIONS: &str = "You are a helpful assistant. Use the tools if they h
 /// Longest wait for the next bytes of a response.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
-const REFUSAL_BYTES_MAX: usize = 4 << 10;
+const REFUSAL_BYTES_MAX: usize = 64 << 10;
+/// The log shows this much of a refusal.
+const REASON_CHARS_MAX: usize = 4_000;
+const RESERVED_FIELDS: [&str; 4] = ["model", "messages", "tools", "stream"];
 
 pub(crate) struct OpenAi {
     client: hyper_util::client::legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
@@ -26,6 +30,7 @@ pub(crate) struct OpenAi {
     headers: HeaderMap,
     key: Option<String>,
     model: String,
+    extra_fields: Map<String, Value>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +39,10 @@ pub(crate) enum SetupError {
     Url,
     #[error("the model's key has characters that a header cannot hold")]
     Key,
+    #[error(r#"MODEL_EXTRA_FIELDS must be a JSON object such as {{"reasoning_effort":"none"}}: {0}"#)]
+    ExtraFields(serde_json::Error),
+    #[error("MODEL_EXTRA_FIELDS cannot set `{0}`, because the agent sets it")]
+    ReservedField(&'static str),
     #[error(transparent)]
     Tls(#[from] rustls::Error),
 }
@@ -57,25 +66,43 @@ impl OpenAi {
             .with_no_client_auth();
         let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
         let client = hyper_util::client::legacy::Client::builder(TokioExecutor::new()).build(connector);
-        Ok(Self { client, endpoint, headers, key, model })
+        Ok(Self { client, endpoint, headers, key, model, extra_fields: Map::new() })
     }
 
-    fn log_reason(&self, error: &ModelError) {
-        let (ModelError::Refused { body, .. } | ModelError::Failed { body }) = error else { return };
+    /// Adds the members of a JSON object to each request.
+    pub(crate) fn set_extra_fields(&mut self, json: &str) -> Result<(), SetupError> {
+        let fields: Map<String, Value> = serde_json::from_str(json).map_err(SetupError::ExtraFields)?;
+        if let Some(name) = RESERVED_FIELDS.into_iter().find(|name| fields.contains_key(*name)) {
+            return Err(SetupError::ReservedField(name));
+        }
+        self.extra_fields = fields;
+        Ok(())
+    }
+
+    /// Returns the provider's text about an error, without the key.
+    pub(crate) fn reason(&self, error: &ModelError) -> Option<String> {
+        let (ModelError::Busy { body, .. } | ModelError::Refused { body, .. } | ModelError::Failed { body }) = error
+        else {
+            return None;
+        };
         let reason = self.key.as_ref().map_or_else(|| body.clone(), |key| body.replace(key, "MODEL_KEY"));
-        tracing::warn!(?reason, "{error}");
+        Some(reason.chars().take(REASON_CHARS_MAX).collect())
     }
 
     fn request(&self, history: &[Message]) -> Request<Full<Bytes>> {
         let mut messages = vec![json!({ "role": "system", "content": INSTRUCTIONS })];
         messages.extend(history.iter().map(message_json));
-        let body = json!({
+        let mut body = json!({
             "model": self.model,
             "messages": messages,
             "tools": tools::definitions(),
             "stream": true,
             "stream_options": { "include_usage": true },
         });
+        for (name, value) in &self.extra_fields {
+            body[name] = value.clone();
+        }
+
         let mut request = Request::new(Full::from(body.to_string()));
         *request.method_mut() = Method::POST;
         *request.uri_mut() = self.endpoint.clone();
@@ -97,44 +124,61 @@ impl Model for OpenAi {
             } else {
                 Err(status_error(response).await)
             };
-            result.inspect_err(|error| self.log_reason(error))
+            if let Err(error) = &result
+                && let Some(reason) = self.reason(error)
+            {
+                tracing::warn!(?reason, "{error}");
+            }
+            result
         })
     }
 }
 
 fn message_json(message: &Message) -> Value {
-    let call_json = |ToolCall { id, name, arguments }: &ToolCall| json!({ "id": id, "type": "function", "function": { "name": name, "arguments": arguments } });
     match message {
         Message::User { text } => json!({ "role": "user", "content": text }),
-        Message::Assistant { text, calls } if calls.is_empty() => json!({ "role": "assistant", "content": text }),
-        Message::Assistant { text, calls } => {
-            json!({ "role": "assistant", "content": text, "tool_calls": calls.iter().map(call_json).collect::<Value>() })
+        Message::Assistant { text, calls, extras } => {
+            let mut json = Value::from(extras.message.clone());
+            json["role"] = json!("assistant");
+            json["content"] = json!(text);
+            if !calls.is_empty() {
+                let calls = calls.iter().enumerate().map(|(place, call)| call_json(call, extras.calls.get(&place)));
+                json["tool_calls"] = calls.collect();
+            }
+            json
         }
         Message::Tool { call_id, text } => json!({ "role": "tool", "tool_call_id": call_id, "content": text }),
     }
 }
 
-async fn status_error(response: Response<Incoming>) -> ModelError {
-    let status = response.status().as_u16();
-    if matches!(status, 408 | 429 | 500..) {
-        let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
-        return ModelError::Busy { status, retry_after: retry_after.map(str::to_owned) };
-    }
-    let body = patiently(Limited::new(response.into_body(), REFUSAL_BYTES_MAX).collect()).await;
-    let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes()).unwrap_or_default();
-    ModelError::Refused { status, body: String::from_utf8_lossy(&body).into_owned() }
+fn call_json(call: &ToolCall, extras: Option<&Map<String, Value>>) -> Value {
+    // Some servers parse the arguments of earlier calls. The call's outcome already reports the mistake to the model.
+    let is_object = serde_json::from_str::<Map<String, Value>>(&call.arguments).is_ok();
+
+    let mut json = Value::from(extras.cloned().unwrap_or_default());
+    json["id"] = json!(call.id);
+    json["type"] = json!("function");
+    json["function"]["name"] = json!(call.name);
+    json["function"]["arguments"] = json!(if is_object { call.arguments.as_str() } else { "{}" });
+    json
 }
 
-struct IndexedCall {
-    /// The index that the server gave the first part.
-    index: Option<u64>,
-    call: ToolCall,
+async fn status_error(response: Response<Incoming>) -> ModelError {
+    let status = response.status().as_u16();
+    let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()).map(str::to_owned);
+
+    let body = patiently(Limited::new(response.into_body(), REFUSAL_BYTES_MAX).collect()).await;
+    let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes()).unwrap_or_default();
+    let body = String::from_utf8_lossy(&body).into_owned();
+    match status {
+        408 | 429 | 500.. => ModelError::Busy { status, retry_after, body },
+        _ => ModelError::Refused { status, body },
+    }
 }
 
 /// Reads server-sent events. A frame can end anywhere, even inside a character.
 async fn read_events(mut body: Incoming, on_text: OnText<'_>) -> Result<Reply, ModelError> {
-    let mut reply = Reply::default();
-    let mut calls: Vec<IndexedCall> = Vec::new();
+    let mut reply = PartialReply::default();
     let mut line = Vec::new();
     let mut received = 0;
     while let Some(frame) = patiently(body.frame()).await? {
@@ -149,62 +193,14 @@ async fn read_events(mut body: Incoming, on_text: OnText<'_>) -> Result<Reply, M
                 continue;
             }
             match line.strip_prefix(b"data:").map(<[u8]>::trim_ascii) {
-                Some(b"[DONE]") => return Ok(Reply { calls: calls.into_iter().map(|it| it.call).collect(), ..reply }),
-                Some(chunk) => add_chunk(&mut reply, &mut calls, chunk, on_text)?,
+                Some(b"[DONE]") => return Ok(reply.finish()),
+                Some(chunk) => reply.add_chunk(chunk, on_text)?,
                 None => {}
             }
             line.clear();
         }
     }
     Err(ModelError::Broken("its end is missing".to_owned()))
-}
-
-fn add_chunk(
-    reply: &mut Reply,
-    calls: &mut Vec<IndexedCall>,
-    chunk: &[u8],
-    on_text: OnText<'_>,
-) -> Result<(), ModelError> {
-    let chunk: Value = serde_json::from_slice(chunk).map_err(|error| ModelError::Broken(error.to_string()))?;
-    if !chunk["error"].is_null() {
-        return Err(ModelError::Failed { body: chunk["error"].to_string() });
-    }
-    reply.tokens = chunk["usage"]["total_tokens"].as_u64().or(reply.tokens);
-    let delta = &chunk["choices"][0]["delta"];
-    if let Some(text) = delta["content"].as_str().filter(|text| !text.is_empty()) {
-        reply.text.push_str(text);
-        on_text(text.to_owned())?;
-    }
-    let finish_reason = &chunk["choices"][0]["finish_reason"];
-    if let Some(reason) = ["length", "content_filter"].into_iter().find(|reason| finish_reason == reason) {
-        reply.cut_short = Some(reason.to_owned());
-    }
-    delta["tool_calls"].as_array().into_iter().flatten().try_for_each(|part| add_call_part(calls, part))
-}
-
-/// A call arrives in parts that share an index. Some servers omit the index, or give all calls the same one.
-fn add_call_part(calls: &mut Vec<IndexedCall>, part: &Value) -> Result<(), ModelError> {
-    let index = part["index"].as_u64();
-    let id = part["id"].as_str().unwrap_or_default();
-    let name = part["function"]["name"].as_str().unwrap_or_default();
-    let continues = |earlier: &IndexedCall| {
-        let has_other_id = !id.is_empty() && id != earlier.call.id;
-        match index {
-            Some(_) => earlier.index == index && (!has_other_id || name.is_empty()),
-            None => !has_other_id,
-        }
-    };
-    let place = calls.iter().rposition(continues).unwrap_or(calls.len());
-    if place >= tools::CALLS_MAX {
-        return Err(ModelError::TooLarge("calls"));
-    }
-    if place == calls.len() {
-        calls.push(IndexedCall { index, call: ToolCall { id: id.to_owned(), ..ToolCall::default() } });
-    }
-    let call = &mut calls[place].call;
-    call.name.push_str(name);
-    call.arguments.push_str(part["function"]["arguments"].as_str().unwrap_or_default());
-    Ok(())
 }
 
 async fn patiently<T>(future: impl Future<Output = T>) -> Result<T, ModelError> {

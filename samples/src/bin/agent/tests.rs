@@ -1,6 +1,7 @@
 //! Tests of the agent with a fake model, in virtual time.
 
 mod client;
+mod providers;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +14,7 @@ use serde_json::json;
 use crate::agent::{APPROVAL_TIME, Agent, Decision, Event};
 use crate::budget::{Budget, DEPOSIT};
 use crate::chat::Chat;
-use crate::model::{Message, Model, ModelError, OnText, Reply, ToolCall};
+use crate::model::{Extras, Message, Model, ModelError, OnText, Reply, ToolCall};
 use crate::{server, tools};
 
 const KEY: &str = "acme/1";
@@ -21,6 +22,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const TOKENS: u64 = 10;
 const CITY_BYTES: usize = 4_000;
+const THOUGHT: &str = "a private thought";
 
 /// Writes "Hello there" in two seconds. Each part of a question between semicolons names the tools of one round.
 #[derive(Default)]
@@ -37,16 +39,22 @@ impl Model for FakeModel {
     ) -> LocalBoxFuture<'a, Result<Reply, ModelError>> {
         Box::pin(async move {
             if self.is_busy.swap(false, Ordering::Relaxed) {
-                return Err(ModelError::Busy { status: 429, retry_after: Some("90".to_owned()) });
+                return Err(ModelError::Busy { status: 429, retry_after: Some("90".to_owned()), body: String::new() });
             }
             for word in ["Hello ", "there"] {
                 on_text(word.to_owned())?;
                 tokio::time::sleep(SECOND).await;
             }
             let cut_short = self.is_cut_short.load(Ordering::Relaxed).then(|| "length".to_owned());
-            Ok(Reply { text: "Hello there".to_owned(), calls: next_calls(&history), tokens: Some(TOKENS), cut_short })
+            let calls = next_calls(&history);
+            Ok(Reply { text: "Hello there".to_owned(), calls, extras: thoughts(), tokens: Some(TOKENS), cut_short })
         })
     }
+}
+
+fn thoughts() -> Extras {
+    let members = serde_json::Map::from_iter([("thought".to_owned(), json!(THOUGHT))]);
+    Extras { message: members.clone(), calls: [(0, members)].into() }
 }
 
 /// Panics on a conversation that a provider would refuse.
@@ -57,7 +65,8 @@ fn next_calls(history: &[Message]) -> Vec<ToolCall> {
         assert_eq!(unanswered > 0, matches!(message, Message::Tool { .. }), "{history:?}");
         match message {
             Message::User { text } => rounds = text.split(';'),
-            Message::Assistant { calls, .. } => {
+            Message::Assistant { calls, extras, .. } => {
+                assert_eq!(*extras, thoughts());
                 unanswered = calls.len();
                 rounds.next();
             }
@@ -108,6 +117,36 @@ async fn approved_email_after_any_crash_is_reported_and_charged_once(world: Worl
     assert_eq!(used_tokens(&world).await, 2 * TOKENS);
 }
 // ANCHOR_END: test
+
+#[abide::test(world = fake())]
+async fn extras_return_to_the_model_and_never_reach_the_page(world: World) {
+    let agent = world.client().object::<Agent>(KEY);
+    ask(&world, "send_email").await;
+    let decision = approval(&world).await;
+    let status = agent.status().await.unwrap();
+    world.crash().await;
+    world.client().object::<Agent>(KEY).decide(decision).await.unwrap();
+    world.advance(MINUTE).await;
+
+    let events = events(&world).await;
+    assert_eq!(events.last(), Some(&Event::Text("there".to_owned())));
+    assert!(!json!([status, events]).to_string().contains(THOUGHT));
+}
+
+#[abide::test(world = fake())]
+async fn questions_during_an_answer_are_listed_until_their_own_begins(world: World) {
+    let chat = world.client().object::<Chat>(KEY);
+    for question in ["send_email", "send_email", "hi"] {
+        ask(&world, question).await;
+    }
+    for waiting in [&["send_email", "hi"][..], &["hi"]] {
+        let decision = approval(&world).await;
+        assert_eq!(chat.waiting().await.unwrap(), waiting);
+        world.client().object::<Agent>(KEY).decide(decision).await.unwrap();
+    }
+    world.advance(MINUTE).await;
+    assert!(chat.waiting().await.unwrap().is_empty());
+}
 
 #[abide::test(world = fake())]
 async fn crash_in_the_middle_of_a_reply_marks_its_text(world: World) {

@@ -13,7 +13,10 @@ use serde::de::DeserializeOwned;
 
 use super::outside::decoded;
 use super::tuples::for_each_tuple;
-use super::{Accepted, BoxFuture, Client, OutgoingRequest, OutsideCaller, Request, Start, Transport, TransportError};
+use super::{
+    Accepted, BoxFuture, Client, OutgoingRequest, OutsideCaller, Request, Start, Transport, TransportError,
+    TypedHandlers,
+};
 use crate::error::{AnyError, CallError, HandlerError};
 
 type RawResult = Result<Bytes, TransportError>;
@@ -147,6 +150,7 @@ impl<T: 'static> BatchCall<T> {
     ) -> Vec<Result<R, TransportError>> {
         let Self { transport, items, headers } = self;
         let count = items.requests.len();
+        let typed = TypedHandlers::of_all(&items.requests);
         let mut valid = Vec::new();
         let check = |item: UntypedItem| {
             if count > BATCH_ITEMS_MAX {
@@ -158,6 +162,7 @@ impl<T: 'static> BatchCall<T> {
         };
         let checks: Vec<_> = items.requests.into_iter().map(check).collect();
 
+        let transport = transport.for_typed_requests(typed).unwrap_or(transport);
         let mut results = exchange(&*transport, valid).await.into_iter();
         let missing = || TransportError::OutcomeUnknown { id: None, message: "the result is missing".to_owned() };
         let result = |check| match check {

@@ -23,6 +23,9 @@ use crate::{Object, Service, Workflow};
 ///
 /// `Running::client` and `World::client` return one. Other processes pass an `HttpTransport` to [`Client::new`].
 ///
+/// The client inside a node's process is trusted: its typed requests also reach `private` handlers. Over HTTP and
+/// with [`Client::call_raw`], such a request fails with code 400. [`Client::acting_as`] has its own rule.
+///
 /// ```no_run,standalone_crate
 /// # extern crate abide_sdk as abide;
 /// # use abide::prelude::*;
@@ -62,7 +65,9 @@ impl Client {
     /// Returns a client whose requests have the verified caller `name`. The options `require` and `authorize` apply to
     /// them. The caller has the role `invoke` and these `claims`.
     ///
-    /// The program vouches for the caller, so it must authenticate its user first. Private handlers stay reachable.
+    /// The program vouches for the caller, so it must authenticate its user first. A handler with `#[handler(private)]`
+    /// refuses the caller with code 400. Typed requests reach the other handlers of a `private` type, and only
+    /// `authorize` guards an invocation that the caller names by its id.
     ///
     /// # Errors
     /// [`TransportError::Unsupported`] for a client over HTTP, and [`TransportError::Rejected`] for an empty name.
@@ -105,6 +110,9 @@ impl Client {
     }
 
     /// Builds an untyped request, for a service that is not known at compile time.
+    ///
+    /// The names may come from outside, so a node refuses a private handler with code 400. Only `World::client` lets
+    /// tests call one.
     pub fn call_raw(
         &self,
         service: &str,
@@ -187,7 +195,8 @@ where
             headers: self.headers,
             start,
         };
-        Ok((self.caller, request))
+        let typed = if self.typed.is_empty() { None } else { self.caller.transport.for_typed_requests(self.typed) };
+        Ok((typed.map_or(self.caller, |transport| OutsideCaller { transport }), request))
     }
 }
 

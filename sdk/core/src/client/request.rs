@@ -10,7 +10,7 @@ use abide_model::transaction;
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::TurnCaller;
+use super::{TurnCaller, TypedHandlers};
 use crate::turn::OutgoingSend;
 use crate::wire::{self, Encoded};
 
@@ -20,12 +20,7 @@ pub(crate) const UNENCODABLE: &str = "the argument does not encode: ";
 /// The calling context, which determines the methods available on a [`Request`].
 pub trait Caller: Clone {}
 
-/// A caller inside a handler, which may also call private handlers.
-#[diagnostic::on_unimplemented(
-    message = "this handler is private",
-    label = "only other handlers can call it",
-    note = "remove `private` from its `#[handler(…)]` to open it to clients"
-)]
+/// A caller inside a handler.
 pub trait InsideCaller: Caller {}
 
 impl Caller for TurnCaller<'_> {}
@@ -41,6 +36,7 @@ pub struct Request<C, T, E> {
     pub(crate) input: Result<Encoded, String>,
     pub(crate) idempotency_key: Option<String>,
     pub(crate) headers: Vec<Header>,
+    pub(crate) typed: TypedHandlers,
     result: PhantomData<fn() -> (T, E)>,
 }
 
@@ -62,7 +58,8 @@ impl<C: Caller, T, E> Request<C, T, E> {
     ) -> Self {
         let input = argument.map_or_else(|| Ok(Encoded::default()), Encoded::new);
         let target = RequestTarget { service: service.into(), key, handler: handler.into() };
-        Self { caller, target, input, idempotency_key: None, headers: Vec::new(), result: PhantomData }
+        let typed = TypedHandlers::default();
+        Self { caller, target, input, idempotency_key: None, headers: Vec::new(), typed, result: PhantomData }
     }
 
     /// Deduplicates requests with this key for as long as the result is retained.
@@ -101,8 +98,8 @@ impl<C: Caller, T, E> Request<C, T, E> {
 
 impl<C, T, E> Request<C, T, E> {
     pub(super) fn untyped<Other>(self) -> Request<C, (), Other> {
-        let Self { caller, target, input, idempotency_key, headers, result: _ } = self;
-        Request { caller, target, input, idempotency_key, headers, result: PhantomData }
+        let Self { caller, target, input, idempotency_key, headers, typed, result: _ } = self;
+        Request { caller, target, input, idempotency_key, headers, typed, result: PhantomData }
     }
 }
 

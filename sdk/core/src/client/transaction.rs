@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 pub use self::error::TransactionError;
 pub use self::parts::TransactionParts;
-use super::{Accepted, BoxFuture, Caller, Client, OutsideCaller, Request, Start, TurnCaller};
+use super::{Accepted, BoxFuture, Caller, Client, OutsideCaller, Request, Start, TurnCaller, TypedHandlers};
 use crate::error::AnyError;
 use crate::turn::Turn;
 
@@ -34,6 +34,7 @@ impl<C: Caller, T> TransactionCall<C, T> {
     {
         let parts = parts.__untyped();
         let mut request = Request::new(caller, SERVICE, None, HANDLER, None::<&()>);
+        request.typed = TypedHandlers::of_all(&parts.requests);
         request.input = parts::encode(parts.requests, is_same_caller).map_err(|failure| failure.message);
         Self { request, decode: parts.decode }
     }

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use abide_model::id::{AwakeableId, InvocationId, Millis};
@@ -194,11 +195,27 @@ pub trait Transport: Send + Sync + 'static {
         None
     }
 
+    /// Returns the transport for requests whose `typed` handlers may be private, if it differs from this one.
+    #[doc(hidden)]
+    fn for_typed_requests(&self, typed: super::TypedHandlers) -> Option<Arc<dyn Transport>> {
+        drop(typed);
+        None
+    }
+
     /// Yields the result of a read handler, and again after each change. It may repeat a result. The stream ends after
     /// any error but [`TransportError::Failure`].
     fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {
         let _ = request;
         Box::pin(stream::iter([Err(TransportError::Unsupported { what: "a watch", instead: "call the handler" })]))
+    }
+
+    /// Like [`Transport::watch`], for a stream. Each page starts at the index that `next` has when the stream is polled
+    /// for it, unless that is outside of the log.
+    #[doc(hidden)]
+    fn follow_log(&self, request: OutgoingRequest, next: Arc<AtomicU64>) -> BoxStream<Result<Bytes, TransportError>> {
+        let _ = (request, next);
+        let error = TransportError::Unsupported { what: "following a log", instead: "call the handler for each page" };
+        Box::pin(stream::iter([Err(error)]))
     }
 
     /// Returns the JSON of a page or a count, as the ingress does.

@@ -23,7 +23,7 @@ use crate::wire;
 /// The caller inside a flow.
 #[derive(Clone)]
 pub struct FlowCaller {
-    pub(super) replay: Rc<RefCell<Replay>>,
+    pub(crate) replay: Rc<RefCell<Replay>>,
 }
 
 impl Caller for FlowCaller {}

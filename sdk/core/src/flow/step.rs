@@ -1,7 +1,7 @@
 //! A durable step.
 
 use std::cell::RefCell;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -20,7 +20,7 @@ use super::operation::{Watch, content};
 use crate::attempt::probe::observe;
 use crate::attempt::replay::{JournaledValue, OpId, OpResult, Replay, StartCondition, StepExecution};
 use crate::attempt::{bounded, other_type};
-use crate::error::{Retryable, StepError, Terminal};
+use crate::error::{CallError, HandlerError, Retryable, StepError, Terminal};
 use crate::retry::RetryPolicy;
 use crate::wire::{self, Encoded};
 
@@ -141,6 +141,34 @@ where
         self
     }
 
+    /// Makes the step fail like a call whose own error is `E`. Call it after the step's other options.
+    ///
+    /// The error of [`StepError::domain`] becomes [`CallError::Domain`], also in a replay. Any other failure becomes
+    /// [`CallError::Terminal`], and so does a journaled error that no longer decodes as `E`.
+    ///
+    /// ```
+    /// # extern crate abide_sdk as abide;
+    /// # use abide::prelude::*;
+    /// #[derive(Debug, Serialize, Deserialize, thiserror::Error, HandlerError)]
+    /// #[error("the card was declined")]
+    /// #[code(402)]
+    /// struct Declined;
+    ///
+    /// async fn is_paid(cx: &Flow, cents: u64) -> Result<bool, Terminal> {
+    ///     let charge = cx.run("charge", || async { if cents > 500 { Err(StepError::domain(Declined)) } else { Ok(()) } });
+    ///     Ok(charge.typed::<Declined>().await.or_domain()?.is_ok())
+    /// }
+    /// # fn main() {}
+    /// ```
+    pub fn typed<E: HandlerError>(mut self) -> impl Future<Output = Result<T, CallError<E>>> + Unpin {
+        let typed = |failure: Failure| match CallError::from_failure(&failure) {
+            own @ CallError::Domain(_) => own,
+            // The other variants would promise that nothing was executed.
+            other => CallError::Terminal { code: other.code(), message: failure.message },
+        };
+        poll_fn(move |cx| self.advance(cx).map_err(typed))
+    }
+
     /// Runs a part of the action.
     fn execute<R>(&mut self, code: impl FnOnce() -> R) -> R {
         let mut replay = self.replay.borrow_mut();
@@ -157,8 +185,8 @@ where
             Ok(value) => Encoded::in_step(&value)
                 .and_then(Encoded::lossless)
                 .map_err(|reason| Failure::new(500, format!("the result of step `{}`: {reason}", self.name))),
-            Err(error) => match error.into_terminal() {
-                Ok(terminal) => Err(terminal.failure()),
+            Err(error) => match error.into_final() {
+                Ok(failure) => Err(failure),
                 Err(error) => match self.retryable(begun.completion, &error) {
                     Some(exhausted) => Err(exhausted),
                     None => return,
@@ -184,16 +212,16 @@ where
         None
     }
 
-    fn finish(&mut self, result: OpResult) -> Poll<Result<T, Terminal>> {
+    fn finish(&mut self, result: OpResult) -> Poll<Result<T, Failure>> {
         self.limits = None;
         match result {
             Ok(result) => self.decode(&content(result)),
-            Err(failure) => Poll::Ready(Err(Terminal::of(&failure))),
+            Err(failure) => Poll::Ready(Err(failure)),
         }
     }
 
     /// Another build may have journaled the result, so it can lack members of `T`.
-    fn finish_recorded(&mut self, completion: u32, mut result: OpResult) -> Poll<Result<T, Terminal>> {
+    fn finish_recorded(&mut self, completion: u32, mut result: OpResult) -> Poll<Result<T, Failure>> {
         if let Ok(NotificationResult::Value(value)) = &mut result {
             let json = std::mem::take(&mut value.content);
             value.content = JournaledValue::StepResult { completion }.with_defaults::<T>(json);
@@ -201,7 +229,7 @@ where
         self.finish(result)
     }
 
-    fn decode(&self, value: &Bytes) -> Poll<Result<T, Terminal>> {
+    fn decode(&self, value: &Bytes) -> Poll<Result<T, Failure>> {
         match wire::parse(value).inspect(|_| wire::compare_recoded::<T>(value)) {
             Ok(value) => Poll::Ready(Ok(value)),
             Err(reason) => {
@@ -210,17 +238,8 @@ where
             }
         }
     }
-}
 
-impl<F, Fut, T> Future for Step<F, Fut, T>
-where
-    F: FnOnce() -> Fut,
-    Fut: Future<Output = Result<T, StepError>>,
-    T: Serialize + DeserializeOwned + 'static,
-{
-    type Output = Result<T, Terminal>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+    fn advance(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, Failure>> {
         loop {
             match std::mem::replace(&mut self.state, StepState::Done) {
                 StepState::New(action) => {
@@ -284,5 +303,18 @@ where
                 StepState::Done => return Poll::Pending,
             }
         }
+    }
+}
+
+impl<F, Fut, T> Future for Step<F, Fut, T>
+where
+    F: FnOnce() -> Fut,
+    Fut: Future<Output = Result<T, StepError>>,
+    T: Serialize + DeserializeOwned + 'static,
+{
+    type Output = Result<T, Terminal>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.advance(cx).map_err(|failure| Terminal::of(&failure))
     }
 }

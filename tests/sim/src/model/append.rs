@@ -333,11 +333,14 @@ impl PartitionModel {
         let Some(inv) = self.invocations.get(&id) else { return Ok(()) };
         let output = inv.journal.iter().rev().find(|(code, _)| *code == Code::OUTPUT);
         let output = output.and_then(|(_, payload)| Output::decode(payload.clone()).ok()).and_then(|it| it.result);
-        let outcome = match output.clone() {
+        let mut outcome = match output.clone() {
             Some(OutputResult::Value(value)) => Outcome::success(value.content),
             Some(OutputResult::Failure(failure)) => Outcome::failure(failure),
             None => Outcome::failure(Failure::new(500, "the handler ended without an output")),
         };
+        outcome.is_reworded_cancellation = outcome.is_failure()
+            && !outcome.is_bare_cancellation()
+            && super::letter::is_cleanly_cancelled(&inv.journal);
         if let Some(OutputResult::Value(value)) = &output
             && SCRIPTED.contains(&inv.target.service.as_str())
             && let Ok(returned) = serde_json::from_slice::<Vec<u64>>(&value.content)

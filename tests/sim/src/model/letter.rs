@@ -3,7 +3,9 @@
 use abide_model::command::{Access, Form, Invoke, LetterCommand, Outcome, OutcomeKind, Target};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX};
-use abide_model::protocol::{Code, Failure, Input, Notification, NotificationId, SIGNAL_CANCEL};
+use abide_model::protocol::{
+    Code, Failure, Input, Notification, NotificationId, NotificationResult, RawMessage, SIGNAL_CANCEL,
+};
 use abide_model::table::LetterRow;
 use prost::Message as _;
 
@@ -15,7 +17,8 @@ impl PartitionModel {
     pub(super) fn letter_of(&mut self, id: InvocationId, inv: &InvocationModel, outcome: &Outcome, by: EndCause) {
         let Some(OutcomeKind::Failure(failure)) = &outcome.kind else { return };
         let unobserved = inv.terms.one_way || (by == EndCause::Exhaustion && inv.sinks.is_empty());
-        let wanted = by == EndCause::Order || (failure.code == 409 && inv.journal.iter().skip(1).any(is_cancel));
+        let was_cancelled = inv.journal.iter().any(is_cancel);
+        let wanted = by == EndCause::Order || (was_cancelled && outcome.is_cancellation());
         let refused = by == EndCause::Itself && inv.target.run_object().is_some();
         if !unobserved || wanted || refused || inv.target.form() == Form::Edit {
             return;
@@ -25,6 +28,7 @@ impl PartitionModel {
             input: input.value.unwrap_or_default().content,
             headers: input.headers,
             parts: inv.later.clone(),
+            was_cancelled,
             ..self.blank(id, &inv.target, failure, inv.times.0, inv.attempt, &inv.terms)
         };
         self.leave_letter(letter);
@@ -96,7 +100,7 @@ impl PartitionModel {
         if !command.redrive_as.is_empty() {
             let runs = letter.target.as_ref().is_some_and(|target| target.access() == Access::Workflow);
             let is_erased = letter.target.as_ref().is_some_and(|target| self.erasures.hides(target));
-            if runs || is_erased || !self.is_free(&command.redrive_as) {
+            if runs || letter.was_cancelled || is_erased || !self.is_free(&command.redrive_as) {
                 return;
             }
             self.accept(&Invoke {
@@ -126,6 +130,24 @@ impl PartitionModel {
             here && !self.invocations.contains_key(&id) && !self.kept.contains_key(&id)
         })
     }
+}
+
+/// Returns whether the journal has a cancellation, and the operations after it neither failed nor ended with a sleep.
+pub(super) fn is_cleanly_cancelled(journal: &[(Code, bytes::Bytes)]) -> bool {
+    let Some(cancelled_at) = journal.iter().position(is_cancel) else { return false };
+    let later =
+        journal[cancelled_at..].iter().map(|(code, payload)| RawMessage { code: *code, payload: payload.clone() });
+    let (notes, commands): (Vec<_>, Vec<_>) = later.partition(|message| message.code.is_notification());
+    let begun = commands.iter().flat_map(|command| command.completion_ids().unwrap_or_default());
+    let begun: Vec<_> = begun.map(|completion| Some(NotificationId::Completion(completion))).collect();
+
+    let decoded = notes.iter().map(|note| (note.code, note.decode::<Notification>().unwrap_or_default()));
+    let results: Vec<_> = decoded.filter(|(_, note)| begun.contains(&note.id)).collect();
+    let has_failed = results.iter().any(|(_, note)| match &note.result {
+        Some(NotificationResult::Failure(failure)) => !Outcome::failure(failure.clone()).is_bare_cancellation(),
+        _ => false,
+    });
+    !has_failed && results.last().is_none_or(|(code, _)| *code != Code::SLEEP_DONE)
 }
 
 fn is_cancel((code, payload): &(Code, bytes::Bytes)) -> bool {

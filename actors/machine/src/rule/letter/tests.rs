@@ -5,9 +5,9 @@ use abide_model::effect::{Answer, Effect};
 use abide_model::id::InvocationId;
 use abide_model::level;
 use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX, MAILBOX_MAX, NUMBERS_SKIPPED_MIN};
-use abide_model::protocol::{Code, Failure, Header, Output, OutputResult};
+use abide_model::protocol::{Code, Failure, Header, Output, OutputResult, ProposeRunCompletion, RunResult};
 use abide_model::restart::RestartOrigin;
-use abide_model::table::{LetterBounds, LetterBoundsRow, LetterRow, Letters, ObjectRow, Objects, Table};
+use abide_model::table::{Invocations, LetterBounds, LetterBoundsRow, LetterRow, Letters, ObjectRow, Objects, Table};
 use bytes::Bytes;
 
 use crate::testing::*;
@@ -103,6 +103,87 @@ fn cancel_or_kill_leaves_no_letter() {
                 assert!(letters(&world).is_empty(), "{verb:?} {place}");
             }
         }
+    }
+}
+
+/// A world whose one-way flow 1 has received a cancellation after `before`.
+fn cancelled_after(before: Vec<FlowMessage>) -> World {
+    let mut world = World::new();
+    world.apply(invoked(one_way_to(1, flow_on("k"))));
+    world.append(id(1), before);
+    world.apply(order(id(1), Verb::Cancel));
+    world
+}
+
+fn step_failure(completion: u32) -> FlowMessage {
+    let result = Some(RunResult::Failure(Failure::new(409, "refused")));
+    let proposal = ProposeRunCompletion { result_completion_id: completion, result, took_ms: 0, notify: false };
+    message(Code::PROPOSE_RUN_COMPLETION, &proposal)
+}
+
+/// Ends the flow 1 with `code`, and returns its outcome.
+fn end_with(world: &mut World, code: u32) -> Outcome {
+    let outcome = world.append(id(1), failing(code)).into_iter().find_map(|effect| match effect {
+        Effect::Completed { outcome, .. } => Some(outcome),
+        _ => None,
+    });
+    outcome.unwrap()
+}
+
+fn assert_letter_refuses_redrive(world: &mut World) {
+    assert_eq!(refusal(&world.apply_request(7, to(0, bytes(id(2))))), Some(422));
+    assert_eq!((letters(world).len(), world.rows.row::<Invocations>(&id(2))), (1, None));
+}
+
+#[test]
+fn cancelled_flow_with_its_own_error_counts_as_cancelled_and_leaves_no_letter() {
+    let undos = [vec![], vec![run(2), ran(2, "undone")], vec![step_failure(1)]];
+    for undo in undos {
+        for code in [409, 500] {
+            let mut world = cancelled_after(vec![run(1)]);
+            world.append(id(1), undo.clone());
+            let outcome = end_with(&mut world, code);
+            assert!(outcome.is_cancellation() && !outcome.is_bare_cancellation(), "{undo:?}");
+            assert_eq!(outcome.kind, failure(code, "no").kind);
+            assert_eq!(letters(&world), []);
+        }
+    }
+}
+
+#[test]
+fn failed_undo_counts_as_a_failure_and_its_letter_refuses_a_redrive() {
+    for code in [409, 500] {
+        let mut world = cancelled_after(vec![run(1)]);
+        world.append(id(1), vec![run(2), step_failure(2), run(3), ran(3, "undone")]);
+        assert!(!end_with(&mut world, code).is_cancellation());
+        assert_letter_refuses_redrive(&mut world);
+    }
+}
+
+#[test]
+fn undo_that_times_out_leaves_a_letter_without_a_redrive() {
+    let mut world = cancelled_after(vec![run(1)]);
+    world.append(id(1), vec![sleep(2000, 2), run(3)]);
+    world.at(2000).apply(fire());
+    assert!(!end_with(&mut world, 408).is_cancellation());
+    assert_letter_refuses_redrive(&mut world);
+}
+
+#[test]
+fn undo_that_exhausts_its_attempts_leaves_a_letter_without_a_redrive() {
+    let mut world = cancelled_after(vec![run(1)]);
+    world.fail(id(1), Next::Fail(true));
+    assert_letter_refuses_redrive(&mut world);
+}
+
+#[test]
+fn cancelled_flow_below_the_level_is_judged_by_its_code() {
+    for (code, letter_count) in [(409, 0), (500, 1)] {
+        let mut world = cancelled_after(vec![run(1)]);
+        world.machine.set_version(level::RECEIVED_CANCELS - 1);
+        assert_eq!(end_with(&mut world, code), failure(code, "no"));
+        let redrivable = letters(&world).into_iter().filter(|(_, letter)| !letter.was_cancelled);
+        assert_eq!(redrivable.count(), letter_count);
     }
 }
 

@@ -492,7 +492,7 @@ fn run_is_not_a_call() {
     let incarnation = world.row(flow).incarnation;
     let to_flow = Sink::new(flow, incarnation, 1, Code::SCHEDULED_RUN_DONE);
     let to_schedule = Sink::new(schedule().as_invocation(), row(&world).incarnation, 1, Code::CALL_DONE);
-    let outcome = Some(Outcome { kind: Some(OutcomeKind::Success(Bytes::new())), owner: None });
+    let outcome = Some(Outcome { kind: Some(OutcomeKind::Success(Bytes::new())), ..Outcome::default() });
     let messages = [to_flow, to_schedule].map(|sink| {
         let response = Response { sink: Some(sink), outcome: outcome.clone(), callee: Bytes::new() };
         abide_model::command::OutboxMessage::new(OutboxBody::Response(response))

@@ -25,10 +25,12 @@ function openChat() {
   following.abort();
   following = new AbortController();
   find("#transcript").replaceChildren();
+  find("#waiting").replaceChildren();
   showStatus({ is_running: false, approval: null });
   showChats();
   followEvents(following.signal).catch(showError);
   followStatus(following.signal).catch(showError);
+  followWaiting(following.signal).catch(showError);
 }
 
 /** @param {AbortSignal} signal */
@@ -44,6 +46,14 @@ async function followStatus(signal) {
   for await (const { value, error } of client.object("Agent", key).watch("status", undefined, { signal })) {
     if (error) showError(error);
     else showStatus(/** @type {Status} */ (value));
+  }
+}
+
+/** @param {AbortSignal} signal */
+async function followWaiting(signal) {
+  for await (const { value, error } of client.object("Chat", key).watch("waiting", undefined, { signal })) {
+    if (error) showError(error);
+    else find("#waiting").replaceChildren(.../** @type {string[]} */ (value).map((text) => element("p", "question", text)));
   }
 }
 

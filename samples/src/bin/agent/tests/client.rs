@@ -51,7 +51,7 @@ async fn reply_in_single_bytes_is_assembled() {
         "\n\ndata: {\"choices\":[],\"usage\":{\"total_tokens\":12}}\n\ndata: [DONE]\n\n",
     );
     let call = ToolCall { id: "a".to_owned(), name: "weather".to_owned(), arguments: "{}".to_owned() };
-    let expected = Reply { text: "Grüße".to_owned(), calls: vec![call], tokens: Some(12), cut_short: None };
+    let expected = Reply { text: "Grüße".to_owned(), calls: vec![call], tokens: Some(12), ..Reply::default() };
     assert_eq!(reply_from(StatusCode::OK, body).await.unwrap(), expected);
 }
 

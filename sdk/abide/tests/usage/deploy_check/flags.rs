@@ -160,6 +160,50 @@ fn node_and_its_snapshots_give_the_same_findings() {
 }
 
 #[test]
+fn passed_check_explains_its_risks_only_on_request() {
+    let runtime = Runtime::new().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let node = start(&runtime, folder.path(), |_| {});
+    let url = node.admin_url();
+
+    let (code, summary) = check::<old::Meter>(&["--check", &url]);
+    assert!(code == 0 && summary.lines().count() == 5, "{summary}");
+    assert!(
+        summary.contains("Risks of a rollback: unknown:Meter.flows\n") && summary.contains("--details"),
+        "{summary}"
+    );
+
+    for (flag, expected) in [("--details", 0), ("--require-rollback", 1)] {
+        let (code, details) = check::<old::Meter>(&["--check", &url, flag]);
+        assert!(code == expected && details.contains("Remedy: test them"), "{details}");
+    }
+    runtime.block_on(node.stop());
+}
+
+#[test]
+fn missing_dependency_fails_the_check_and_the_start() {
+    #[service]
+    struct Mailer {
+        _relay: abide::Provided<std::net::SocketAddr>,
+    }
+
+    #[handlers]
+    impl Mailer {
+        fn mail(&self, _cx: &mut Turn) {}
+    }
+
+    let runtime = Runtime::new().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let refused = runtime.block_on(Server::builder().bind::<Mailer>().config(config(folder.path())).start());
+    assert!(format!("{:?}", refused.err().unwrap()).contains("SocketAddr"));
+
+    let node = start(&runtime, folder.path(), |_| {});
+    assert_unchecked(check_json::<Mailer>(&node.admin_url(), &[]), "SocketAddr");
+    assert!(passes(Server::builder().bind::<old::Meter>().bind::<Mailer>().provide(node.admin()), &node, &[]));
+    runtime.block_on(node.stop());
+}
+
+#[test]
 fn closed_node_needs_its_authority_and_a_token() {
     let runtime = Runtime::new().unwrap();
     let folder = tempfile::tempdir().unwrap();

@@ -13,9 +13,9 @@ const STEP_NAME: &str = "invoice \0é";
 static PAYER_POOL: OnceLock<PgPool> = OnceLock::new();
 
 // ANCHOR: service
-#[service(bound_with)]
+#[service]
 struct Billing {
-    pool: PgPool,
+    pool: abide::Provided<PgPool>,
 }
 
 #[handlers]
@@ -221,8 +221,7 @@ pub(crate) fn serve() -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime starts");
     let url = std::env::var("DATABASE_URL").expect("DATABASE_URL is set");
     let pool = runtime.block_on(async { PgPool::connect_lazy(&url) }).expect("the URL is valid");
-    let billing_pool = pool.clone();
-    let server = abide::Server::builder().bind_with(move || Billing { pool: billing_pool.clone() });
+    let server = abide::Server::builder().bind::<Billing>().provide(pool.clone());
     // ANCHOR_END: pool
     PAYER_POOL.get_or_init(|| pool.clone());
     server.bind::<Payer>().bind_with(move || Trial { pool: pool.clone() }).serve()

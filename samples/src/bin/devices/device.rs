@@ -1,0 +1,99 @@
+//! A device's state, and the commands that it has not acknowledged.
+
+use abide::Log;
+use abide::prelude::*;
+
+use crate::error::{FleetError, check_text, require};
+use crate::rollout::Rollout;
+
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// Time without a heartbeat after which a device is offline. It outlasts a failover and a reconnect.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// Commands that may wait for one device.
+pub(crate) const OUTBOX_MAX: u64 = 100;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Command {
+    /// Shows this text on the display.
+    Show(String),
+    /// Installs this version of the firmware.
+    Install(String),
+}
+
+// ANCHOR: device
+#[object(index(by_status(is_online, site, firmware, display), public))]
+pub(crate) struct Device {
+    is_online: bool,
+    site: String,
+    firmware: String,
+    display: String,
+    outbox: Log<Command>,
+}
+// ANCHOR_END: device
+
+#[handlers]
+impl Device {
+    fn register(&mut self, _cx: &mut Turn, site: String) -> Result<(), FleetError> {
+        check_text(&site)?;
+        self.site = site;
+        Ok(())
+    }
+
+    // ANCHOR: outbox
+    fn command(&mut self, _cx: &mut Turn, command: Command) -> Result<(), FleetError> {
+        self.check_registered()?;
+        let (Command::Show(text) | Command::Install(text)) = &command;
+        check_text(text)?;
+        if self.outbox.len() >= OUTBOX_MAX {
+            return Err(FleetError::OutboxFull { waiting: self.outbox.len() });
+        }
+        self.outbox.push(command);
+        Ok(())
+    }
+
+    #[handler(private)]
+    fn outbox(&self, _cx: &Read) -> &Log<Command> {
+        &self.outbox
+    }
+
+    /// Removes the commands up to `index`. A repeated acknowledgement finds none.
+    #[handler(private)]
+    fn acknowledge(&mut self, cx: &mut Turn, index: u64) -> Result<(), FleetError> {
+        require(index < self.outbox.end(), "this command was never sent")?;
+        for command in self.outbox.range(..=index) {
+            metrics::counter!("devices_commands_applied_total").increment(1);
+            match command {
+                Command::Show(text) => self.display = text,
+                Command::Install(version) => {
+                    cx.object::<Rollout>(&version).confirm(cx.key().to_owned()).send();
+                    self.firmware = version;
+                }
+            }
+        }
+        self.outbox.trim(index + 1);
+        Ok(())
+    }
+    // ANCHOR_END: outbox
+
+    // ANCHOR: heartbeat
+    #[handler(private)]
+    fn heartbeat(&mut self, cx: &mut Turn) -> Result<(), FleetError> {
+        self.check_registered()?;
+        self.is_online = true;
+        cx.object::<Device>(cx.key()).go_offline().set_timer("silence", SILENCE_MAX);
+        Ok(())
+    }
+
+    #[handler(private)]
+    fn go_offline(&mut self, _cx: &mut Turn) {
+        self.is_online = false;
+    }
+    // ANCHOR_END: heartbeat
+}
+
+impl Device {
+    fn check_registered(&self) -> Result<(), FleetError> {
+        if self.site.is_empty() { Err(FleetError::Unregistered) } else { Ok(()) }
+    }
+}

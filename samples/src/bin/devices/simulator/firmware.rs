@@ -1,0 +1,94 @@
+//! The device's half of the protocol.
+
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+
+use abide::prelude::*;
+use axum::BoxError;
+use futures_util::{SinkExt as _, StreamExt as _};
+use tokio::time::{Instant, interval_at, sleep, timeout};
+use tokio_tungstenite::connect_async_with_config;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
+
+use super::{Nodes, jittered};
+use crate::device::{Command, HEARTBEAT_INTERVAL, SILENCE_MAX};
+use crate::socket::MESSAGE_BYTES_MAX;
+
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+/// Commands that a device remembers for the audit. The check sends this many in about six days.
+const APPLIED_MAX: usize = 100_000;
+
+#[derive(Default)]
+pub(crate) struct Firmware {
+    pub(super) id: String,
+    /// The index after that of the last applied command. A real device stores it with the command's effect.
+    next_index: Cell<u64>,
+    pub(crate) applied: RefCell<Vec<Command>>,
+    pub(super) connections: Cell<u64>,
+    /// Commands that arrived again, because their acknowledgement was lost.
+    pub(crate) repeats: Cell<u64>,
+}
+
+impl Firmware {
+    pub(crate) fn new(id: String) -> Self {
+        Self { id, ..Self::default() }
+    }
+
+    /// Stays connected, and moves to the next node after each failure.
+    pub(crate) async fn run(&self, nodes: &Nodes) -> Infallible {
+        let mut place = nodes.pick();
+        loop {
+            let Err(error) = self.serve(&nodes.socket_urls[place]).await;
+            tracing::debug!(id = self.id, %error, "a simulated device has lost its socket");
+            place = (place + 1) % nodes.socket_urls.len();
+            sleep(jittered(RECONNECT_DELAY)).await;
+        }
+    }
+
+    async fn serve(&self, url: &str) -> Result<Infallible, BoxError> {
+        let config = WebSocketConfig::default().read_buffer_size(MESSAGE_BYTES_MAX);
+        let connect = connect_async_with_config(format!("{url}/sockets/{}", self.id), Some(config), true);
+        let (mut socket, _response) = timeout(SILENCE_MAX, connect).await??;
+        self.connections.set(self.connections.get() + 1);
+        let mut heard_at = Instant::now();
+        let mut heartbeats = interval_at(heard_at + jittered(HEARTBEAT_INTERVAL), HEARTBEAT_INTERVAL);
+        loop {
+            tokio::select! {
+                message = socket.next() => {
+                    heard_at = Instant::now();
+                    if let Message::Text(json) = message.ok_or("the node has closed the socket")?? {
+                        let (index, command): (u64, Command) = serde_json::from_str(json.as_str())?;
+                        self.receive(index, command);
+                        socket.send(Message::text(index.to_string())).await?;
+                    }
+                }
+                _ = heartbeats.tick() => {
+                    // A healthy node answers each ping.
+                    if heard_at.elapsed() > SILENCE_MAX {
+                        return Err("the node is silent".into());
+                    }
+                    socket.send(Message::Ping(Vec::new().into())).await?;
+                }
+            }
+        }
+    }
+
+    // ANCHOR: receive
+    pub(crate) fn receive(&self, index: u64, command: Command) {
+        if index < self.next_index.get() {
+            self.repeats.set(self.repeats.get() + 1);
+            return;
+        }
+        self.apply(command);
+        self.next_index.set(index + 1);
+    }
+    // ANCHOR_END: receive
+
+    fn apply(&self, command: Command) {
+        let mut applied = self.applied.borrow_mut();
+        if applied.len() < APPLIED_MAX {
+            applied.push(command);
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Records which handlers of a request the program's code has named, because only those may be private.
+//!
+//! No input can set this mark, which a header could not guarantee.
+
+use std::borrow::Cow;
+
+use abide_model::transaction;
+
+use super::Request;
+
+/// A handler that a typed client names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TypedHandler {
+    /// The name of its type.
+    pub service: &'static str,
+    /// Its own name.
+    pub handler: &'static str,
+    /// Whether it has `#[handler(private)]`. The option of its type does not count.
+    pub is_marked_private: bool,
+}
+
+impl TypedHandler {
+    fn has_names(&self, service: &str, handler: &str) -> bool {
+        self.service == service && self.handler == handler
+    }
+}
+
+/// The handlers that only typed clients name in a request, batch or transaction.
+#[derive(Clone, Debug, Default)]
+pub struct TypedHandlers(Cow<'static, [TypedHandler]>);
+
+impl TypedHandlers {
+    pub(crate) fn one(handler: &'static TypedHandler) -> Self {
+        Self(Cow::Borrowed(std::slice::from_ref(handler)))
+    }
+
+    /// Omits each handler that an untyped request may name too, so that a typed neighbour lends it no access.
+    pub(super) fn of_all<C, T, E>(requests: &[Request<C, T, E>]) -> Self {
+        let mut handlers = Vec::new();
+        for handler in requests.iter().flat_map(|request| request.typed.0.iter()) {
+            if !handlers.contains(handler) {
+                handlers.push(*handler);
+            }
+        }
+        for Request { target, .. } in requests.iter().filter(|request| request.typed.is_empty()) {
+            // The argument of an untyped transaction can name any handler.
+            let names_any = transaction::is_target(&target.service, &target.handler);
+            handlers.retain(|typed| !names_any && !typed.has_names(&target.service, &target.handler));
+        }
+        Self(Cow::Owned(handlers))
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the handler with exactly these names.
+    #[must_use]
+    pub fn find(&self, service: &str, handler: &str) -> Option<&TypedHandler> {
+        self.0.iter().find(|typed| typed.has_names(service, handler))
+    }
+}

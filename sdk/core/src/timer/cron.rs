@@ -1,0 +1,130 @@
+//! Named timers for the next time of a cron expression.
+
+use abide_model::id::{InvocationId, Millis};
+use abide_model::protocol::Header;
+use abide_schedule::Cron;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::client::{FlowCaller, Request, TurnCaller};
+use crate::{HandlerError, Terminal};
+
+/// The header that tells a timer's handler which time it runs for. The clock cannot, because it may be behind after a
+/// failover. HTTP does not allow this name, so no outside caller can move a timer with it.
+const RUN_HEADER: &str = ":cron";
+
+/// One time of a cron expression. Journals and headers store it.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Run {
+    /// Milliseconds since 1970.
+    due: u64,
+    /// The zone's offset from UTC at `due`, in seconds.
+    offset: i32,
+}
+
+impl<T, E> Request<TurnCaller<'_>, T, E> {
+    /// Like `set_timer`, to start at the next time of the cron `expression` in the IANA time `zone`. Returns that time.
+    ///
+    /// The timer fires once. To repeat it, its handler sets it again.
+    ///
+    /// ```
+    /// # extern crate abide_sdk as abide;
+    /// use abide::prelude::*;
+    ///
+    /// #[object]
+    /// struct Site {
+    ///     zone: String,
+    /// }
+    ///
+    /// #[handlers]
+    /// impl Site {
+    ///     fn open(&mut self, cx: &mut Turn, zone: String) -> Result<Millis, Terminal> {
+    ///         self.zone = zone;
+    ///         cx.object::<Site>(cx.key()).night().set_timer_cron("night", "0 2 * * *", &self.zone)
+    ///     }
+    ///
+    ///     #[handler(private)]
+    ///     fn night(&mut self, cx: &mut Turn) -> Result<(), Terminal> {
+    ///         cx.object::<Site>(cx.key()).night().set_timer_cron("night", "0 2 * * *", &self.zone)?;
+    ///         Ok(())
+    ///     }
+    /// }
+    /// # fn main() {}
+    /// ```
+    ///
+    /// A timer that sets itself again runs once for each time, also when the clocks change. If it is more than ten
+    /// seconds late, as after an outage, that run stands for all times that have passed.
+    ///
+    /// # Errors
+    /// [`Terminal`] with code 400 if the expression or the zone is invalid. An earlier timer then stays.
+    pub fn set_timer_cron(self, name: impl Into<String>, expression: &str, zone: &str) -> Result<Millis, Terminal> {
+        let name = name.into();
+        let turn = self.caller.turn;
+        let timer = self.timer_id(&name);
+        let run = next_run(expression, zone, current_run(turn.unnoted_headers(), &timer), turn.now());
+        let run = run.map_err(invalid)?;
+        self.with_run(&timer, run).set_timer_at(name, Millis(run.due));
+        Ok(Millis(run.due))
+    }
+}
+
+impl<T: DeserializeOwned + 'static, E: HandlerError> Request<FlowCaller, T, E> {
+    /// Like `set_timer_cron` in a turn. The journal records the result as a step `cron`, so a replay gets the same one
+    /// under other rules of the zone.
+    ///
+    /// # Errors
+    /// [`Terminal`] with code 400 if the expression or the zone is invalid.
+    pub fn set_timer_cron(self, name: impl Into<String>, expression: &str, zone: &str) -> Result<Millis, Terminal> {
+        let name = name.into();
+        let timer = self.timer_id(&name);
+        let mut replay = self.caller.replay.borrow_mut();
+        let recorded = replay.instant_step("cron", |replay| {
+            let run = next_run(expression, zone, current_run(&replay.facts.headers, &timer), replay.now());
+            serde_json::json!(run).to_string().into()
+        });
+        let run: Result<Run, String> = serde_json::from_slice(&recorded).unwrap_or_else(|error| {
+            replay.fail(crate::attempt::other_type("`set_timer_cron`", &error.to_string()), None);
+            Err(error.to_string())
+        });
+        drop(replay);
+        let run = run.map_err(invalid)?;
+        self.with_run(&timer, run).set_timer_at(name, Millis(run.due));
+        Ok(Millis(run.due))
+    }
+}
+
+impl<C, T, E> Request<C, T, E> {
+    /// Identifies the timer `name` of the object that receives this request.
+    fn timer_id(&self, name: &str) -> String {
+        let key = self.target.key.as_deref().unwrap_or_default();
+        InvocationId::timer_alias(&self.target.service, key, name).to_string()
+    }
+
+    fn with_run(mut self, timer: &str, run: Run) -> Self {
+        // The handler may forward the headers of its own run.
+        self.headers.retain(|header| header.key != RUN_HEADER);
+        self.headers.push(Header { key: RUN_HEADER.to_owned(), value: format!("{timer} {} {}", run.due, run.offset) });
+        self
+    }
+}
+
+/// Returns the run of `timer` that started the invocation with these headers.
+fn current_run(headers: &[Header], timer: &str) -> Option<Run> {
+    let header = headers.iter().find(|header| header.key == RUN_HEADER)?;
+    let (due, offset) = header.value.strip_prefix(timer)?.strip_prefix(' ')?.split_once(' ')?;
+    Some(Run { due: due.parse().ok()?, offset: offset.parse().ok()? })
+}
+
+fn next_run(expression: &str, zone: &str, current: Option<Run>, now: Millis) -> Result<Run, String> {
+    let cron = Cron::new(expression, zone).map_err(|error| error.to_string())?;
+    let due = match current {
+        Some(current) => cron.next_after_run(Millis(current.due), current.offset, now),
+        None => cron.next_after(now),
+    };
+    let run = due.and_then(|due| Some(Run { due: due.0, offset: cron.offset_at(due)? }));
+    run.ok_or_else(|| format!("cron expression `{expression}`: it has no further time"))
+}
+
+fn invalid(reason: String) -> Terminal {
+    Terminal::new(400, reason)
+}
