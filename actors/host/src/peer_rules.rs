@@ -123,13 +123,6 @@ impl PeerRules {
         !self.is_empty() && self.rules.read().contains(&CallerRule::function(subject))
     }
 
-    /// Refuses a subject that is private only on other nodes.
-    pub fn check_public(&self, subject: RuleSubject<'_>) -> Result<(), Refusal> {
-        let is_private = !self.is_empty()
-            && self.rules.read().contains(&CallerRule::requirement(subject, RequiredRight::Inside(())));
-        if is_private { Err(Refusal::code_elsewhere("private")) } else { Ok(()) }
-    }
-
     /// Refuses an outside caller unless its headers show the rights that other nodes require.
     pub fn check_rights(&self, subject: RuleSubject<'_>, headers: &[Header]) -> Result<(), Refusal> {
         if self.is_empty() {

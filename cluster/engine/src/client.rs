@@ -23,6 +23,7 @@ use abide_sdk::client::{
 use bytes::Bytes;
 use futures_util::stream;
 
+pub use self::private::with_url_values;
 use crate::engine::{Delivery, Engine, Order, QueryCaller, Requester, Subscription};
 use crate::request::client_error::refused;
 use crate::request::{EngineError, InvokeRequest, permission};
@@ -34,14 +35,12 @@ pub struct LocalTransport {
     pub(crate) caller: Option<Identity>,
     /// The handlers that the program's code names in the requests.
     pub(crate) typed: TypedHandlers,
-    /// Whether no name comes from outside the program.
-    trusts_names: bool,
 }
 
 impl LocalTransport {
     #[must_use]
     pub fn new(engine: Engine) -> Self {
-        Self { engine, caller: None, typed: TypedHandlers::default(), trusts_names: false }
+        Self { engine, caller: None, typed: TypedHandlers::default() }
     }
 
     /// Refuses a private handler, and a caller that lacks the role or claim that the ingress would require.

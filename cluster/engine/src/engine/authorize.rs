@@ -190,11 +190,6 @@ impl Authorizer {
         Ok(self.check_peer_rights(service, handler, &requester)?)
     }
 
-    /// Refuses a handler that is private only on other nodes.
-    pub(crate) fn check_public_elsewhere(&self, subject: RuleSubject<'_>) -> Result<(), Refusal> {
-        self.router.host().format().peer_rules().check_public(subject)
-    }
-
     fn check_peer_rights(&self, service: &str, handler: &str, requester: &Requester) -> Result<(), Refusal> {
         let rules = self.router.host().format().peer_rules();
         if !rules.is_empty()

@@ -131,8 +131,7 @@ impl Shared {
     }
 
     pub(super) fn transport(&self) -> Option<LocalTransport> {
-        // No outside input reaches a world, and tests call private handlers by name.
-        Some(LocalTransport::new(self.engine()?).trusting_names())
+        self.engine().map(LocalTransport::new)
     }
 
     pub(super) fn next_key(&self) -> String {

@@ -1,12 +1,17 @@
 //! Which clients inside the process reach private handlers.
 
-use abide::client::Request;
 use abide::prelude::*;
 use abide::testing::World;
-use abide::{Config, Log, Registry, Server};
-use abide_model::transaction;
+use abide::{Config, Log, Registry, RouterContext, Running, Server};
+use axum::Router;
 use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::http::Uri;
+use axum::routing::get;
 use serde_json::json;
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tower::ServiceExt as _;
 
 use crate::assert_fails;
@@ -95,40 +100,95 @@ fn typed_request_of_trusted_client_reaches_private_handler() {
     });
 }
 
+/// Released programs have no other way to call a private handler from `main` or a route.
 #[test]
-fn untyped_request_for_private_handler_is_refused() {
+fn untyped_request_outside_of_a_route_reaches_private_handler() {
     Trio::run(registry(), async |trio| {
-        let client = trio.client(0).await;
-        let [a, b] = ["a", "b"].map(|key| client.object::<Safe>(key));
-        let raw = |handler| client.call_raw("Safe", Some("a"), handler, &1);
-        for name in ["deposit", "put"] {
-            assert_fails(raw(name).await, NOT_PUBLIC);
-            assert_fails(raw(name).send().await, NOT_PUBLIC);
-        }
-        assert_fails(client.call_raw("Audit", Some("a"), "run", &()).send().await, NOT_PUBLIC);
-        assert_fails(client.call_raw("Safe", Some("a"), "coins", &()).watch().next().await.unwrap(), NOT_PUBLIC);
-
-        // A typed neighbour lends no access.
-        assert_fails(client.batch((b.knock(), raw("deposit"))).await.1, NOT_PUBLIC);
-        for name in ["deposit", "put"] {
-            assert_fails(client.batch((a.deposit(0), raw(name))).send().await.remove(1), NOT_PUBLIC);
-            assert_fails(client.transaction((b.deposit(0), raw(name))).await, NOT_PUBLIC);
-        }
-        assert_fails(client.transaction((b.knock(), raw("deposit"))).await, NOT_PUBLIC);
-        let part = |key| json!({ "service": "Safe", "key": key, "handler": "put", "input": 1 });
-        let parts = [part("a"), part("b")];
-        assert_fails(client.call_raw(transaction::SERVICE, None, transaction::HANDLER, &parts).await, NOT_PUBLIC);
-        let untyped = client.call_raw(transaction::SERVICE, None, transaction::HANDLER, &parts);
-        assert_fails(client.batch((a.deposit(0), untyped)).await.1, NOT_PUBLIC);
-
-        // Neither does the caller of a typed client.
-        let log: Request<_, abide::LogPage<u32>, abide::NoError> =
-            Request::new(a.caller.clone(), "Safe", a.key.clone(), "deposits", Some(&0));
-        assert_fails(log.follow().next().await.unwrap(), NOT_PUBLIC);
-
-        assert_eq!(a.coins().await, Ok(0));
-        assert_eq!(client.call_raw("Safe", Some("a"), "knock", &()).await, Ok(json!(null)));
+        let trusted = trio.client(2).await;
+        let ada = trusted.acting_as("ada", &[]).unwrap();
+        assert_eq!(trusted.call_raw("Safe", Some("a"), "deposit", &1).await, Ok(json!(1)));
+        assert_eq!(ada.call_raw("Safe", Some("a"), "put", &1).await, Ok(json!(2)));
     });
+}
+
+fn routes(node: &RouterContext) -> Router {
+    async fn call(client: Client, service: &str, handler: &str) -> String {
+        format!("{:?}", client.call_raw(service, Some("a"), handler, &1).await)
+    }
+    let by_name = async |State(client), Path(name): Path<String>| call(client, "Safe", &name).await;
+    let by_type = async |State(client), Path(name): Path<String>| call(client, &name, "add").await;
+    let by_query = async |State(client), uri: Uri| call(client, "Safe", &uri.query().unwrap()["do=".len()..]).await;
+    let by_rest = async |State(client), Path(rest): Path<String>| {
+        let (service, handler) = rest.split_once('/').unwrap();
+        call(client, service, handler).await
+    };
+    let as_caller = async |State(client): State<Client>, Path(name): Path<String>| {
+        call(client.acting_as("ada", &[]).unwrap(), "Safe", &name).await
+    };
+    // A typed neighbour lends no access.
+    let in_batch = async |State(client): State<Client>, Path(name): Path<String>| {
+        let items = (client.object::<Safe>("a").deposit(0), client.call_raw("Safe", Some("a"), &name, &1));
+        format!("{:?}", client.batch(items).await.1)
+    };
+    let in_transaction = async |State(client): State<Client>, Path(name): Path<String>| {
+        let parts = (client.object::<Safe>("b").deposit(0), client.call_raw("Safe", Some("a"), &name, &1));
+        format!("{:?}", client.transaction(parts).await)
+    };
+    let typed = async |State(client): State<Client>| format!("{:?}", client.object::<Safe>("a").deposit(1).await);
+    Router::new()
+        .route("/name/{name}", get(by_name))
+        .route("/type/{name}", get(by_type))
+        .route("/query", get(by_query))
+        .route("/rest/{*rest}", get(by_rest))
+        .route("/caller/{name}", get(as_caller))
+        .route("/batch/{name}", get(in_batch))
+        .route("/transaction/{name}", get(in_transaction))
+        .nest("/nested", Router::new().route("/{name}", get(by_name)))
+        .route("/fixed/deposit", get(async |State(client)| call(client, "Safe", "deposit").await))
+        .route("/typed/{key}", get(typed))
+        .with_state(node.client())
+}
+
+async fn start(dir: &TempDir) -> Running {
+    let mut config = Config { data: dir.path().join("data"), partitions: 1, ..Config::default() };
+    [config.ingress.addr, config.admin.addr, config.peer.addr] = ["127.0.0.1:0".parse().unwrap(); 3];
+    Server::builder().bind::<Safe>().bind::<Tray>().router(routes).config(config).start().await.unwrap()
+}
+
+async fn fetch(node: &Running, path: &str) -> String {
+    let mut stream = TcpStream::connect(node.ingress()).await.unwrap();
+    let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
+}
+
+#[tokio::test]
+async fn private_handler_named_by_a_url_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(&dir).await;
+    for path in [
+        "/name/deposit",
+        "/name/put",
+        "/name/%64eposit",
+        "/type/Tray",
+        "/query?do=deposit",
+        "/rest/Safe/deposit",
+        "/caller/deposit",
+        "/batch/deposit",
+        "/transaction/deposit",
+        "/nested/deposit",
+    ] {
+        let response = fetch(&node, path).await;
+        assert!(response.contains(NOT_PUBLIC), "{path}: {response}");
+    }
+    assert_eq!(node.client().object::<Safe>("a").coins().await, Ok(0));
+
+    // The program itself names the handler here, although the URL has the same word.
+    assert!(fetch(&node, "/fixed/deposit").await.ends_with("Ok(Number(1))"));
+    assert!(fetch(&node, "/typed/deposit").await.ends_with("Ok(2)"));
+    node.stop().await;
 }
 
 async fn assert_caller_is_kept_out(client: Client) {
@@ -138,11 +198,7 @@ async fn assert_caller_is_kept_out(client: Client) {
     assert_fails(a.deposit(1).send().await, NOT_PUBLIC);
     assert_fails(a.coins().watch().next().await.unwrap(), NOT_PUBLIC);
     assert_fails(a.deposits(0).follow().next().await.unwrap(), NOT_PUBLIC);
-    assert_fails(ada.call_raw("Safe", Some("a"), "deposit", &1).await, NOT_PUBLIC);
     assert_fails(ada.object::<Tray>("a").mark().await, NOT_PUBLIC);
-    assert_fails(ada.call_raw("Tray", Some("a"), "add", &1).await, NOT_PUBLIC);
-    let mixed = (ada.object::<Tray>("a").add(1), ada.call_raw("Tray", Some("b"), "add", &1));
-    assert_fails(ada.batch(mixed).await.1, NOT_PUBLIC);
     assert_fails(ada.batch((b.knock(), a.deposit(1))).await.1, NOT_PUBLIC);
     assert_fails(ada.transaction((b.knock(), a.deposit(1))).await, NOT_PUBLIC);
     assert_fails(client.batch(vec![a.deposit(1)]).await.remove(0), "another caller");
@@ -152,12 +208,12 @@ async fn assert_caller_is_kept_out(client: Client) {
 }
 
 #[test]
-fn caller_on_a_node_reaches_no_private_handler() {
+fn typed_request_of_a_caller_on_a_node_reaches_no_private_handler() {
     Trio::run(registry(), async |trio| assert_caller_is_kept_out(trio.client(2).await).await);
 }
 
 #[abide::test(bind(Safe, Tray))]
-async fn caller_in_a_world_reaches_no_private_handler(world: World) {
+async fn typed_request_of_a_caller_in_a_world_reaches_no_private_handler(world: World) {
     assert_caller_is_kept_out(world.client()).await;
 }
 
@@ -201,13 +257,10 @@ async fn typed_request_of_a_caller_in_a_world_reaches_private_type(world: World)
 #[tokio::test]
 async fn mounted_ingress_hides_what_the_trusted_client_called() {
     let dir = tempfile::tempdir().unwrap();
-    let mut config = Config { data: dir.path().join("data"), partitions: 1, ..Config::default() };
-    [config.ingress.addr, config.admin.addr, config.peer.addr] = ["127.0.0.1:0".parse().unwrap(); 3];
-    let node = Server::builder().bind::<Safe>().config(config).start().await.unwrap();
+    let node = start(&dir).await;
     let deposit = node.client().object::<Safe>("a").deposit(1).idempotency_key("one");
     let id = deposit.invocation_id().unwrap();
     assert_eq!(deposit.await, Ok(1));
-    assert_fails(node.client().call_raw("Safe", Some("a"), "deposit", &1).await, NOT_PUBLIC);
     for (method, path, body, status) in [
         ("POST", "/Safe/a/deposit".to_owned(), "1", 400),
         ("GET", format!("/restate/invocation/{id}/attach"), "", 404),

@@ -23,8 +23,8 @@ use crate::{Object, Service, Workflow};
 ///
 /// `Running::client` and `World::client` return one. Other processes pass an `HttpTransport` to [`Client::new`].
 ///
-/// The client inside a node's process is trusted: its typed requests also reach `private` handlers. Over HTTP and
-/// with [`Client::call_raw`], such a request fails with code 400. [`Client::acting_as`] has its own rule.
+/// The client inside a node's process is trusted, so it also reaches `private` handlers. Over HTTP, such a request
+/// fails with code 400. [`Client::acting_as`] has its own rule.
 ///
 /// ```no_run,standalone_crate
 /// # extern crate abide_sdk as abide;
@@ -65,8 +65,8 @@ impl Client {
     /// Returns a client whose requests have the verified caller `name`. The options `require` and `authorize` apply to
     /// them. The caller has the role `invoke` and these `claims`.
     ///
-    /// The program vouches for the caller, so it must authenticate its user first. A handler with `#[handler(private)]`
-    /// refuses the caller with code 400. Typed requests reach the other handlers of a `private` type, and only
+    /// The program vouches for the caller, so it must authenticate its user first. A typed request for a handler with
+    /// `#[handler(private)]` fails with code 400. The other handlers of a `private` type stay reachable, and only
     /// `authorize` guards an invocation that the caller names by its id.
     ///
     /// # Errors
@@ -111,8 +111,8 @@ impl Client {
 
     /// Builds an untyped request, for a service that is not known at compile time.
     ///
-    /// The names may come from outside, so a node refuses a private handler with code 400. Only `World::client` lets
-    /// tests call one.
+    /// Inside a node's process it reaches private handlers, so do not let users choose the names. The request fails
+    /// with code 400 if a route of the node's router takes such a name from its URL.
     pub fn call_raw(
         &self,
         service: &str,

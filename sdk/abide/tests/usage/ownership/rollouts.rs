@@ -161,8 +161,5 @@ fn new_private_and_removed_anonymous_hold_on_old_nodes() {
         let bob = trio.client(2).await.acting_as("bob", &[]).unwrap();
         assert_eq!(bob.object::<Purse>("1").coins().await.unwrap(), 0);
         assert_fails(bob.find(Purse::by_coins().range(0..)).await, ELSEWHERE);
-        let trusted = trio.client(2).await;
-        assert_fails(trusted.call_raw("Purse", Some("1"), "coins", &()).await, ELSEWHERE);
-        assert_eq!(trusted.object::<Purse>("1").coins().await.unwrap(), 0);
     });
 }
