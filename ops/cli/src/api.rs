@@ -460,6 +460,7 @@ fn base(listener: ListenerKind, address: &str) -> Result<String, CliError> {
 }
 
 /// A path with its query, escaped as it is built.
+#[derive(Clone)]
 pub(crate) struct Path(String);
 
 impl Path {

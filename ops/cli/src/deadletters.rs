@@ -134,23 +134,33 @@ pub(crate) fn run(context: &CliContext, command: LettersCommand) -> Result<(), C
     match command {
         LettersCommand::List { service, handler, page } => {
             let path = Path::of(["deadletters"]).with("service", service).with("handler", handler.as_deref());
-            let path = page.of(path);
-            if handler.is_none() {
-                return context.show(&path, page.watch.watch, list);
-            }
-            let fetch = || {
-                let mut found = context.admin.get::<Letters>(&path)?.read();
-                // Nodes before 0.1.16 ignore the parameter.
-                if found.handler.is_none() {
-                    found.deadletters.retain(|letter| is_of_handler(letter, handler.as_deref()));
+            match &handler {
+                None => context.show(&page.of(path), page.watch.watch, list),
+                Some(handler) => {
+                    context.output.watch(page.watch.watch, || page_of_handler(context, &path, &page, handler), list)
                 }
-                Ok(found)
-            };
-            context.output.watch(page.watch.watch, fetch, list)
+            }
         }
         LettersCommand::Describe { letter } => context.show(&letter.path(), None, describe),
         LettersCommand::Redrive(selection) => change(context, Operation::Redrive, selection),
         LettersCommand::Drop(selection) => change(context, Operation::Drop, selection),
+    }
+}
+
+/// Returns the next page that has letters of `handler`, or the last page. An empty page would read as an empty list.
+fn page_of_handler(context: &CliContext, path: &Path, page: &PageArgs, handler: &str) -> Result<Letters, CliError> {
+    let mut after = page.after().map(str::to_owned);
+    loop {
+        let path = path.clone().with("limit", Some(page.limit())).with("after", after);
+        let mut found = context.admin.get::<Letters>(&path)?.read();
+        // Nodes before 0.1.16 ignore the parameter.
+        if found.handler.is_none() {
+            found.deadletters.retain(|letter| is_of_handler(letter, Some(handler)));
+        }
+        if !found.deadletters.is_empty() || found.next.is_none() {
+            return Ok(found);
+        }
+        after = found.next;
     }
 }
 

@@ -243,14 +243,17 @@ fn letters_of_one_handler_on_an_older_node_are_selected_by_the_command() {
     let fake = FakeServer::start(&[
         ("POST /deadletters/drop", 403, ""),
         ("GET /deadletters?service=Mail&limit=1000&after=c1", 200, &page(2, "send", None)),
+        ("GET /deadletters?service=Mail&handler=send&limit=100&after=c1", 200, &page(2, "send", None)),
         ("GET /deadletters?", 200, &page(1, "bounce", Some("c1"))),
         ("DELETE /deadletters/Mail/p3/2", 200, ""),
     ]);
     let ran = fake.run(&["dl", "drop", "--service", "Mail", "--handler", "send", "-y"]);
     assert_eq!((ran.code, ran.out.as_str()), (0, "1 deleted\n"), "{ran:?}");
     assert_eq!(fake.lines()[3..], ["DELETE /deadletters/Mail/p3/2"]);
-    let listed = fake.run(&["dl", "list", "--service", "Mail", "--handler", "send", "--json"]);
-    assert_eq!(listed.json()["deadletters"], json!([]));
+
+    // The first page has only letters of another handler.
+    let listed = fake.run(&["dl", "list", "--service", "Mail", "--handler", "send"]).out;
+    assert!(listed.contains("Mail/p3/2") && !listed.contains("Mail/p3/1"), "{listed}");
 }
 
 #[test]
