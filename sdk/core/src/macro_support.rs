@@ -28,7 +28,7 @@ pub use crate::index::declaration::{
 pub use crate::index::query::{OpenFields, QueryValue, TypedQuery};
 pub use crate::index::value::{IndexValue, UnfitValue, ValueOrder};
 pub use crate::payload::{Payload, PayloadOf, WithSchema, WithoutSchema};
-pub use crate::provided::{Provided, ProvidedField};
+pub use crate::provided::{NotProvided, Provided, ProvidedField};
 pub use crate::retry::{Exhausted, RetryPolicy};
 pub use crate::service::{Fields, HandlerDescriptor, HandlerResult, Kind, Options, Rate};
 pub use crate::state::StateError;

@@ -59,6 +59,22 @@ thread_local! {
 ///
 /// # Panics
 /// Dereferencing panics in a struct that no node has made, such as a copy from `World::state`.
+///
+/// # The imported name
+/// The macros refuse a field whose type lacks the path, because it would stay empty.
+///
+/// ```compile_fail,E0080
+/// # extern crate abide_sdk as abide;
+/// use abide::Provided;
+///
+/// #[abide::service(bound_with)]
+/// struct Till {
+///     fee: Provided<u32>,
+/// }
+/// # #[abide::handlers]
+/// # impl Till { fn open(&self, _cx: &mut abide::Turn) {} }
+/// # fn main() {}
+/// ```
 // Without `Default`, the type cannot hide in a nested struct, where the check at the start would miss it.
 pub struct Provided<T>(Option<Arc<T>>);
 
@@ -72,6 +88,20 @@ impl<T: Send + Sync + 'static> Provided<T> {
         Self(value.and_then(|value| value.downcast().ok()))
     }
 }
+
+impl<T> Provided<T> {
+    /// Takes precedence over the constant of [`NotProvided`].
+    #[doc(hidden)]
+    pub const __IS_PROVIDED: bool = true;
+}
+
+/// Lets the macros tell [`Provided`] from a program's own type of that name.
+pub trait NotProvided {
+    /// Applies to every type without an inherent constant of this name.
+    const __IS_PROVIDED: bool = false;
+}
+
+impl<T> NotProvided for T {}
 
 impl<T> std::ops::Deref for Provided<T> {
     type Target = T;

@@ -95,6 +95,19 @@ pub(crate) fn field_checks(item: &ItemStruct, generated: Generated) -> TokenStre
         }
 
         let conditions = conditions(&field.attrs);
+        if matches!(ty, Type::Path(ty) if ty.path.segments.last().is_some_and(|last| last.ident == "Provided")) {
+            let refusal = quote_spanned! {ty.span()=>
+                ::core::assert!(!<#ty>::__IS_PROVIDED, "write this type with its path, as `abide::Provided<…>`");
+            };
+            checks.extend(quote! {
+                #(#[cfg(#conditions)])*
+                {
+                    #[allow(unused_imports)]
+                    use #support::NotProvided as _;
+                    #refusal
+                }
+            });
+        }
         if generated.default {
             checks.extend(quote!(#(#[cfg(#conditions)])* let _ = #support::requires_initial_value::<#ty>;));
         }
@@ -102,7 +115,7 @@ pub(crate) fn field_checks(item: &ItemStruct, generated: Generated) -> TokenStre
             checks.extend(quote!(let _ = #support::requires_stored_value::<#ty>;));
         }
     }
-    quote!(#[allow(deprecated)] const _: () = { #checks };)
+    quote!(#[allow(deprecated, clippy::assertions_on_constants)] const _: () = { #checks };)
 }
 
 /// Returns whether no attribute can change how a field is encoded.
