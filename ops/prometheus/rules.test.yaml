@@ -573,6 +573,62 @@ tests:
               summary: "Invocations of Video/encode queue for a slot, and the oldest invocation has waited 15m 0s."
               runbook: ops/manual/src/operate/alerts.md#abidequeuegrowing
 
+  # From minute 10 on, encode serves 70% of 2 jobs per second, and scale 85% of 8. At minute 17, scale moves to another node.
+  - interval: 15s
+    input_series:
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="encode", waits_for="slot"}', values: 0x39 0+9x80}
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="encode", waits_for="key"}', values: 0x120}
+      - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="a", service="Video", handler="encode"}', values: 0x39 0+4.5x80}
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="scale", waits_for="key"}', values: 0x39 0+18x27 0x52}
+      - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="a", service="Video", handler="scale"}', values: 0x39 0+2.25x27 0x52}
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="b", service="Video", handler="scale", waits_for="key"}', values: 0x68 522+18x51}
+      - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="b", service="Video", handler="scale"}', values: 0x68 65.25+2.25x51}
+    alert_rule_test:
+      - {alertname: AbideQueueGrowing, eval_time: 18m, exp_alerts: []}
+      - alertname: AbideQueueGrowing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, service: Video, handler: encode, waits_for: slot}
+            exp_annotations:
+              summary: "Invocations of Video/encode queue for a slot, and the oldest invocation has waited 3m 0s."
+              runbook: ops/manual/src/operate/alerts.md#abidequeuegrowing
+          - exp_labels: {severity: warning, job: abide, service: Video, handler: scale, waits_for: key}
+            exp_annotations:
+              summary: "Invocations of Video/scale queue for a key, and the oldest invocation has waited 1m 30s."
+              runbook: ops/manual/src/operate/alerts.md#abidequeuegrowing
+      - alertname: AbideQueueGrowing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: abide, service: Video, handler: encode, waits_for: slot}
+            exp_annotations:
+              summary: "Invocations of Video/encode queue for a slot, and the oldest invocation has waited 6m 0s."
+              runbook: ops/manual/src/operate/alerts.md#abidequeuegrowing
+          - exp_labels: {severity: warning, job: abide, service: Video, handler: scale, waits_for: key}
+            exp_annotations:
+              summary: "Invocations of Video/scale queue for a key, and the oldest invocation has waited 3m 0s."
+              runbook: ops/manual/src/operate/alerts.md#abidequeuegrowing
+
+  # No backlog here grows steadily in both size and age.
+  - interval: 15s
+    input_series:
+      # A burst arrives for six minutes, and drains in the next six.
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="import", waits_for="slot"}', values: 0x39 0+30x23 720-30x24 0x31}
+      - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="a", service="Video", handler="import"}', values: 0x39 0+7.5x48 0x31}
+      # A queue stays short.
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="view", waits_for="slot"}', values: 0x39 40x80}
+      - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="a", service="Video", handler="view"}', values: 0x39 45x80}
+      # Traffic rises, and an autoscaler keeps the wait short.
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="crop", waits_for="slot"}', values: 0x39 0+20x80}
+      - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="a", service="Video", handler="crop"}', values: 0x39 10x80}
+      # A few slow jobs meet.
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="render", waits_for="slot"}', values: 0x39 1x9 2x9 3x9 4x9 5x9 0x30}
+      - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="a", service="Video", handler="render"}', values: 0x39 0+5x49 0x30}
+      # A rollout every two minutes hides a steady queue from one scrape, and leaves it longer for a while.
+      - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="list", waits_for="slot"}', values: 0x39 0 90 80 70 60 50 40 40 0 90 80 70 60 50 40 40 0 90 80 70 60 50 40 40 0 90 80 70 60 50 40 40 0 90 80 70 60 50 40 40 40x40}
+      - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="a", service="Video", handler="list"}', values: 0x39 0 70 60 50 40 30 20 20 0 70 60 50 40 30 20 20 0 70 60 50 40 30 20 20 0 70 60 50 40 30 20 20 0 70 60 50 40 30 20 20 20x40}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertname="AbideQueueGrowing", alertstate="firing"}[30m])', eval_time: 30m, exp_samples: []}
+
   # The gauges by handler replace those of the whole job. Retries that succeed raise nothing.
   - interval: 1m
     input_series:

@@ -78,6 +78,26 @@ groups:
             max by (job) (abide_pending_oldest_age_seconds) * on (job) (delta(job_status:abide_invocations:sum{status="pending"}[10m]) > bool 0)
             unless on (job) job:abide_handler_gauges:complete
           )
+      # This median sees every scrape, even if the rules run only once per minute. One wrong size would spoil three periods below.
+      - record: job_handler:abide_backlog_invocations:median1m
+        expr: quantile_over_time(0.5, sum by (job, service, handler) (abide_handler_backlog_invocations)[1m:15s])
+      - record: job_handler:abide_backlog_invocations:delta150s
+        expr: delta(job_handler:abide_backlog_invocations:median1m[150s])
+      # The growth of the oldest wait in three periods of 150 s, or 0 unless the backlog has grown by five invocations in each.
+      # A burst grows in fewer periods, and a busy healthy queue by fewer invocations.
+      - record: job_handler:abide_steady_backlog_age_seconds:delta450s
+        expr: |-
+          delta(job_handler:abide_backlog_age_seconds:max[450s])
+            and job_handler:abide_backlog_invocations:delta150s >= 5
+            and job_handler:abide_backlog_invocations:delta150s offset 150s >= 5
+            and job_handler:abide_backlog_invocations:delta150s offset 300s >= 5
+          or 0 * job_handler:abide_backlog_age_seconds:max
+      # The age of a backlog whose size and age grow steadily, or 0. Such an age may take an hour to reach five minutes.
+      - record: job_handler_wait:abide_growing_backlog_age_seconds:max
+        expr: |-
+          max_over_time(job_handler:abide_backlog_age_seconds:max[1m])
+            * on (job, service, handler) group_right () (job_handler_wait:abide_backlog_invocations:median1m > bool 0)
+            * on (job, service, handler) group_left () (max_over_time(job_handler:abide_steady_backlog_age_seconds:delta450s[1m]) > bool 40)
 
       - alert: AbideClusterAway
         expr: (count by (job) (abide_build_info) or 0 * count by (job) (last_over_time(abide_build_info[1d]))) == 0
@@ -246,7 +266,7 @@ groups:
           runbook: ops/manual/src/operate/alerts.md#abidesnapshotdamaged
 
       - alert: AbideQueueGrowing
-        expr: job_handler_wait:abide_stalled_backlog_age_seconds:max > 300
+        expr: job_handler_wait:abide_stalled_backlog_age_seconds:max > 300 or job_handler_wait:abide_growing_backlog_age_seconds:max > 0
         for: 3m
         labels: {severity: warning}
         annotations:

@@ -50,6 +50,9 @@ pub struct Series {
 pub struct Throughput {
     /// The number of invocations that ended.
     pub ended: u64,
+    /// How many of them were cancelled. The share of faults leaves them out.
+    #[serde(default)]
+    pub cancelled: u64,
     /// How many of them failed, including refusals with a 4xx code. Cancellations do not count.
     pub failed: u64,
     /// How many of the failures were faults: timeouts, and codes other than 4xx.

@@ -37,10 +37,10 @@ pub use requests::RejectedStatus;
 pub(crate) use requests::{RecentRequests, RequestReport};
 use signals::HandlerSignals;
 pub use signals::{DURATION_BUCKETS, UNKNOWN};
-use slots::{FINE_MS, Timeline};
-pub(crate) use slots::{HISTORY, SlotCounts, SlotRange};
+use slots::Timeline;
+pub(crate) use slots::{FINE_MS, HISTORY, SlotCounts, SlotRange};
 use unfinished::UnfinishedBoard;
-pub(crate) use unfinished::{DriverShare, Unfinished, UnfinishedByHandler, UnfinishedReport};
+pub(crate) use unfinished::{DriverShare, GROWTH_PERIODS, Unfinished, UnfinishedByHandler, UnfinishedReport};
 
 /// Bucket bounds of the duration histograms. A single step takes about 100 µs, a request under load a few ms.
 pub const SECONDS_BUCKETS: &[f64] =
@@ -145,6 +145,9 @@ pub(crate) struct HandlerActivity {
     /// The start of the message of a recent failure that was no fault.
     #[prost(string, tag = "11")]
     pub(crate) last_refusal: String,
+    /// Cancelled invocations in each slot. Older builds send none.
+    #[prost(uint32, repeated, tag = "12")]
+    pub(crate) cancelled: Vec<u32>,
 }
 
 /// A node's share of a [`SlotRange`].
@@ -306,6 +309,7 @@ impl Activity {
                 service,
                 handler,
                 ended: slots.iter().map(|slot| narrow(slot.ended)).collect(),
+                cancelled: slots.iter().map(|slot| narrow(slot.cancelled)).collect(),
                 failed: slots.iter().map(|slot| narrow(slot.failed)).collect(),
                 faulted: slots.iter().map(|slot| narrow(slot.faults())).collect(),
                 failed_attempts: slots.iter().map(|slot| narrow(slot.failed_attempts)).collect(),
@@ -388,7 +392,11 @@ impl Recent {
 
     fn count_outcome(&self, slot: &mut SlotCounts, outcome: &Outcome) {
         slot.ended += 1;
-        if !outcome.is_failure() || outcome.is_cancellation() {
+        if !outcome.is_failure() {
+            return;
+        }
+        if outcome.is_cancellation() {
+            slot.cancelled += 1;
             return;
         }
         slot.failed += 1;
@@ -439,6 +447,7 @@ impl HandlerActivity {
         sum(&mut self.faulted, other.faults());
         sum(&mut self.failed_attempts, &other.failed_attempts);
         sum(&mut self.ended, &other.ended);
+        sum(&mut self.cancelled, &other.cancelled);
         sum(&mut self.failed, &other.failed);
         sum(&mut self.latencies, &other.latencies);
         if self.last_refusal.is_empty() {
@@ -498,6 +507,12 @@ mod tests {
         let sum = |slots: &[u32]| slots.iter().sum::<u32>();
         assert_eq!([sum(&report.ended), sum(&report.failed), sum(report.faults())], [4, 3, 2]);
         assert_eq!(report.last_failure, "timed out");
+        assert_eq!(sum(&report.cancelled), 1);
+
+        let later = clock::wall().plus(FINE_MS);
+        let range = SlotRange::covering(Duration::from_secs(300), later, later);
+        let (_, slots) = activity.history(range, None, None).handlers.remove(0);
+        assert_eq!(SlotCounts::sum(&slots).document().cancelled, 1);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use super::latency::Latencies;
 
 /// The time for which a node keeps statistics.
 pub(crate) const HISTORY: Duration = Duration::from_secs(6 * 60 * 60);
-pub(super) const FINE_MS: u64 = 10_000;
+pub(crate) const FINE_MS: u64 = 10_000;
 const COARSE_MS: u64 = 60_000;
 /// The number of fine slots that are kept, and the most slots in a range.
 const SLOTS_MAX: u64 = 90;
@@ -21,6 +21,9 @@ const TIERS: [(u64, u64); 2] = [(FINE_MS, SLOTS_MAX), (COARSE_MS, HISTORY.as_sec
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SlotCounts {
     pub(super) ended: u64,
+    /// Older builds send none.
+    #[serde(default)]
+    pub(super) cancelled: u64,
     pub(super) failed: u64,
     /// The failures that were no faults. Older builds send none, so all their failures count as faults.
     #[serde(default)]
@@ -33,6 +36,7 @@ pub(crate) struct SlotCounts {
 impl SlotCounts {
     pub(crate) fn add(&mut self, other: &Self) {
         self.ended += other.ended;
+        self.cancelled += other.cancelled;
         self.failed += other.failed;
         self.refused += other.refused;
         self.failed_attempts += other.failed_attempts;
@@ -51,8 +55,8 @@ impl SlotCounts {
 
     pub(crate) fn document(&self) -> Throughput {
         let [p50_ms, p90_ms, p99_ms] = [0.5, 0.9, 0.99].map(|part| self.latencies.quantile_ms(part));
-        let Self { ended, failed, failed_attempts, .. } = *self;
-        Throughput { ended, failed, faults: self.faults(), failed_attempts, p50_ms, p90_ms, p99_ms }
+        let Self { ended, cancelled, failed, failed_attempts, .. } = *self;
+        Throughput { ended, cancelled, failed, faults: self.faults(), failed_attempts, p50_ms, p90_ms, p99_ms }
     }
 }
 

@@ -14,6 +14,13 @@ const PACE_MS: u64 = 240_000;
 /// A shorter history, in ms, gives no pace.
 const PACE_MS_MIN: u64 = 60_000;
 const SAMPLE_INTERVAL_MS: u64 = 10_000;
+/// Steady growth is measured in periods of this many ms, as it is in the alert.
+const PERIOD_MS: u64 = 150_000;
+/// The alert needs three periods of growth, and then waits for about another one.
+pub(crate) const GROWTH_PERIODS: usize = 4;
+/// The growth of the longest wait covers this many ms.
+const WAIT_GROWTH_MS: u64 = 3 * PERIOD_MS;
+const HISTORY_MS: u64 = GROWTH_PERIODS as u64 * PERIOD_MS;
 
 pub(crate) type UnfinishedByHandler = BTreeMap<HandlerName, Unfinished>;
 
@@ -94,12 +101,25 @@ pub(crate) struct UnfinishedReport {
     pub(crate) failing: u64,
     #[prost(uint64, tag = "9")]
     pub(crate) letters: u64,
+    /// The change of the backlog in each of the last [`GROWTH_PERIODS`] periods, the latest first. The time before a
+    /// leadership has moved counts as no change.
+    #[prost(sint64, repeated, tag = "10")]
+    pub(crate) growth_by_period: Vec<i64>,
+    /// The value that `since` would have if the longest wait were still as long as [`WAIT_GROWTH_MS`] ago.
+    #[prost(uint64, optional, tag = "11")]
+    pub(crate) since_without_growth: Option<u64>,
 }
 
-/// The sizes of the backlogs at one steady time.
+/// The counts at one steady time.
 struct BacklogSample {
     at: Millis,
-    sizes: BTreeMap<HandlerName, u64>,
+    handlers: UnfinishedByHandler,
+}
+
+impl BacklogSample {
+    fn size(&self, name: &HandlerName) -> u64 {
+        self.handlers.get(name).map_or(0, Unfinished::waiting)
+    }
 }
 
 /// Sums the counts of all drivers.
@@ -129,18 +149,39 @@ impl UnfinishedBoard {
         changed.extend(self.totals.clone());
 
         if self.samples.back().is_none_or(|last| last.at.plus(SAMPLE_INTERVAL_MS) <= now) {
-            let sizes = self.totals.iter().map(|(name, counts)| (name.clone(), counts.waiting())).collect();
-            self.samples.push_back(BacklogSample { at: now, sizes });
-            while self.samples.pop_front_if(|oldest| oldest.at.plus(PACE_MS) < now).is_some() {}
+            self.samples.push_back(BacklogSample { at: now, handlers: self.totals.clone() });
+            while self.samples.pop_front_if(|oldest| oldest.at.plus(HISTORY_MS) < now).is_some() {}
         }
         changed
     }
 
+    /// Returns the oldest sample of the last `ms`.
+    fn oldest_within(&self, ms: u64, now: Millis) -> Option<&BacklogSample> {
+        self.samples.iter().find(|sample| sample.at.plus(ms) >= now)
+    }
+
+    fn growth_by_period(&self, name: &HandlerName, size: u64, now: Millis) -> Vec<i64> {
+        let mut growths = Vec::with_capacity(GROWTH_PERIODS);
+        let mut at_end = size;
+        for period in 1..=GROWTH_PERIODS as u64 {
+            let at_start = self.oldest_within(period * PERIOD_MS, now).map_or(at_end, |sample| sample.size(name));
+            growths.push(at_end.cast_signed() - at_start.cast_signed());
+            at_end = at_start;
+        }
+        growths
+    }
+
+    fn since_without_growth(&self, name: &HandlerName, now: Millis) -> Option<u64> {
+        let sample = self.oldest_within(WAIT_GROWTH_MS, now)?;
+        let since = sample.handlers.get(name)?.since?;
+        Some(since.plus(now.0.saturating_sub(sample.at.0)).0)
+    }
+
     pub(super) fn report(&self, now: Millis) -> Vec<UnfinishedReport> {
-        let oldest = self.samples.front().filter(|oldest| oldest.at.plus(PACE_MS_MIN) <= now);
+        let oldest = self.oldest_within(PACE_MS, now).filter(|oldest| oldest.at.plus(PACE_MS_MIN) <= now);
         let reports = self.totals.iter().take(HANDLERS_SOFT_MAX).map(|(name, counts)| {
             let growth_per_hour = oldest.map(|oldest| {
-                let growth = counts.waiting() as f64 - oldest.sizes.get(name).copied().unwrap_or_default() as f64;
+                let growth = counts.waiting() as f64 - oldest.size(name) as f64;
                 growth * 3_600.0 / (now - oldest.at).as_secs_f64()
             });
             UnfinishedReport {
@@ -153,6 +194,8 @@ impl UnfinishedBoard {
                 growth_per_hour,
                 failing: counts.failing,
                 letters: counts.letters,
+                growth_by_period: self.growth_by_period(name, counts.waiting(), now),
+                since_without_growth: self.since_without_growth(name, now),
             }
         });
         reports.collect()
@@ -194,5 +237,23 @@ mod tests {
         assert!(paces[59].unwrap() > 0.0, "the burst has only just arrived");
         assert_eq!(paces[299], Some(-3_600.0));
         assert_eq!(growth(301, share(1, 9_000, 0)), None);
+    }
+
+    #[test]
+    fn growth_covers_ten_minutes_in_periods() {
+        let mut board = UnfinishedBoard::default();
+        // The backlog grows by one invocation per second, and its longest wait by 0.3 s.
+        let mut report_after = |seconds: std::ops::RangeInclusive<u64>| {
+            for second in seconds.clone() {
+                board.publish(0, share(0, second, second * 700), Millis(second * 1_000));
+            }
+            board.report(Millis(seconds.end() * 1_000)).remove(0)
+        };
+        assert_eq!(report_after(0..=200).growth_by_period, [150, 50, 0, 0]);
+
+        let report = report_after(201..=900);
+        assert_eq!(report.growth_by_period, [150; GROWTH_PERIODS]);
+        assert_eq!(report.since_without_growth.unwrap() - report.since.unwrap(), WAIT_GROWTH_MS * 3 / 10);
+        assert_eq!(board.samples.len(), 61);
     }
 }

@@ -51,6 +51,7 @@ fn cell(page: &str, label: &str) -> String {
 async fn handler_row_shows_the_four_signals_on_both_pages() {
     let total = Throughput {
         ended: 120,
+        cancelled: 0,
         failed: 10,
         faults: 3,
         failed_attempts: 12,
@@ -69,6 +70,13 @@ async fn handler_row_shows_the_four_signals_on_both_pages() {
         assert_eq!(cell(&page, "Backlog"), "1,084 for a slot 2 for a permit oldest from 1970-01-01 00:00:05 UTC");
     }
     assert!(words(&page(&ui, "/ui").await.2).contains("Backlog 1,086 Oldest from"));
+}
+
+#[tokio::test]
+async fn share_of_faults_leaves_out_cancellations() {
+    let total = Throughput { ended: 200, cancelled: 80, failed: 3, faults: 3, ..Throughput::default() };
+    let page = page(&shop(total, HandlerNow::default(), Vec::new()), "/ui").await.2;
+    assert_eq!(cell(&page, "Errors"), "3 faults · 2.5%");
 }
 
 #[tokio::test]
@@ -113,6 +121,16 @@ async fn backlog_and_rejections_show_their_cause_and_extent() {
     assert!(text.contains("Rejected all got 503 see the runbook 40 requests"), "{text}");
     // A rejected request has no invocation to list.
     assert!(page.contains(r#"href="/ui/services/Shop?handler=pay">Inspect"#), "{page}");
+}
+
+#[tokio::test]
+async fn note_of_refusals_is_not_labelled_as_an_error_rate() {
+    for (severity, label) in [(Severity::Note, "Refusals"), (Severity::Warning, "Error rate")] {
+        let row =
+            ProblemRow { kind: ProblemKind::FailureRate, severity, cause: "half".into(), ..ProblemRow::default() };
+        let text = words(&page(&shop(Throughput::default(), HandlerNow::default(), vec![row]), "/ui").await.2);
+        assert!(text.contains(&format!("{label} half")), "{text}");
+    }
 }
 
 #[tokio::test]

@@ -38,9 +38,10 @@ fn refusals(throughput: &Throughput) -> u64 {
     throughput.failed.saturating_sub(throughput.faults)
 }
 
-/// Returns the share of faults among the ended invocations, as in `2.5%`.
+/// Returns the share of faults among the invocations that ended without a cancellation, as in `2.5%`.
 pub(crate) fn fault_share(throughput: &Throughput) -> String {
-    format!("{}%", text::decimal(throughput.faults as f64 * 100.0 / throughput.ended.max(1) as f64))
+    let uncancelled = throughput.ended.saturating_sub(throughput.cancelled);
+    format!("{}%", text::decimal(throughput.faults as f64 * 100.0 / uncancelled.max(1) as f64))
 }
 
 /// Returns the list that contains a backlog. Waits for a slot or a permit have no status of their own.

@@ -6,7 +6,7 @@ use abide_api::{Backlog, HandlerNow, Now, ProblemKind, ProblemRow, Severity, Sta
 use abide_model::id::Millis;
 
 use super::command;
-use crate::activity::{HandlerName, UnfinishedReport};
+use crate::activity::{GROWTH_PERIODS, HandlerName, UnfinishedReport};
 
 /// A shorter wait, in ms, is not worth a note.
 const NOTE_MS: u64 = 10_000;
@@ -14,12 +14,26 @@ const NOTE_MS: u64 = 10_000;
 /// has the same thresholds.
 const WARNING_MS: u64 = 300_000;
 const DRAIN_HOURS_MAX: f64 = 6.0;
+/// A younger backlog is a problem if it has grown by this many invocations in every period, as in the alert. A busy
+/// healthy queue often grows by fewer.
+const PERIOD_GROWTH_MIN: i64 = 5;
+/// Its longest wait must also have grown by more than this many ms.
+const WAIT_GROWTH_MS_MIN: u64 = 40_000;
 
 /// The sums of all nodes for one handler.
 struct HandlerWork {
     backlog: Backlog,
     growth_per_hour: Option<f64>,
+    growth_by_period: [i64; GROWTH_PERIODS],
+    since_without_growth: Time,
     failing: u64,
+}
+
+impl HandlerWork {
+    fn grows_steadily(&self) -> bool {
+        let wait_growth_ms = self.since_without_growth.0.0.saturating_sub(self.backlog.since.0.0);
+        wait_growth_ms > WAIT_GROWTH_MS_MIN && self.growth_by_period.iter().all(|growth| *growth >= PERIOD_GROWTH_MIN)
+    }
 }
 
 /// Adds the counts to the handlers of `now`, and their problems to its rows. Returns the rows of backlogs.
@@ -48,12 +62,19 @@ fn sum(reports: &[UnfinishedReport], now: Time) -> BTreeMap<HandlerName, Handler
         let work = handlers.entry(HandlerName::new(&report.service, &report.handler)).or_insert(HandlerWork {
             backlog: Backlog { since: now, ..Backlog::default() },
             growth_per_hour: Some(0.0),
+            growth_by_period: [0; GROWTH_PERIODS],
+            since_without_growth: now,
             failing: 0,
         });
         work.backlog.key += report.waiting_for_key;
         work.backlog.slot += report.waiting_for_slot;
         work.backlog.permit += report.waiting_for_permit;
-        work.backlog.since = work.backlog.since.min(report.since.map_or(now, |since| Time(Millis(since))));
+        let or_now = |since: Option<u64>| since.map_or(now, |since| Time(Millis(since)));
+        work.backlog.since = work.backlog.since.min(or_now(report.since));
+        work.since_without_growth = work.since_without_growth.min(or_now(report.since_without_growth));
+        for (sum, more) in work.growth_by_period.iter_mut().zip(&report.growth_by_period) {
+            *sum += more;
+        }
         work.growth_per_hour = work.growth_per_hour.zip(report.growth_per_hour).map(|(sum, more)| sum + more);
         work.failing += report.failing;
     }
@@ -68,8 +89,9 @@ fn backlog_row(name: &HandlerName, work: &HandlerWork, now: Time) -> Option<Prob
         return None;
     }
     let is_lasting = work.growth_per_hour.is_some_and(|growth| backlog.total() as f64 + growth * DRAIN_HOURS_MAX > 0.0);
-    let is_problem = is_lasting && waited_ms > WARNING_MS;
+    let is_problem = work.grows_steadily() || (is_lasting && waited_ms > WARNING_MS);
     let outlook = match work.growth_per_hour {
+        _ if work.grows_steadily() => "; the backlog grows",
         Some(growth) if is_problem && growth > 0.0 => "; the backlog grows",
         Some(_) if is_problem => "; at this pace, the backlog lasts over six hours",
         Some(growth) if growth < 0.0 => "; the backlog shrinks",
@@ -166,6 +188,23 @@ mod tests {
             assert_eq!(severity(&[report(301_000, growth)]), Some(expected), "{growth:?}");
         }
         assert_eq!(severity(&[report(301_000, Some(50.0)), report(0, Some(-300.0))]), Some(Severity::Note));
+    }
+
+    #[test]
+    fn young_backlog_is_a_warning_only_if_its_size_and_age_grow_steadily() {
+        let grown = |growths: [i64; GROWTH_PERIODS], earlier_wait_ms: u64| UnfinishedReport {
+            growth_by_period: growths.into(),
+            since_without_growth: Some(NOW_MS - earlier_wait_ms),
+            ..report(150_000, Some(900.0))
+        };
+        let severity = |reports: &[UnfinishedReport]| add(&mut now(), reports)[0].severity;
+
+        assert_eq!(severity(&[grown([45, 45, 45, 9], 15_000)]), Severity::Warning);
+        assert_eq!(severity(&[grown([3; 4], 15_000), grown([2; 4], 0)]), Severity::Warning, "the nodes add up");
+        assert_eq!(severity(&[grown([45, 45, 45, 0], 0)]), Severity::Note, "a burst may still be arriving");
+        assert_eq!(severity(&[grown([-9, 45, 45, 45], 0)]), Severity::Note, "a burst drains");
+        assert_eq!(severity(&[grown([4; 4], 0)]), Severity::Note, "a few slow jobs have met");
+        assert_eq!(severity(&[grown([45; 4], 120_000)]), Severity::Note, "the service keeps up with more work");
     }
 
     #[test]

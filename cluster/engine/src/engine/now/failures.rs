@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use abide_api::input::quote;
-use abide_api::{Activity, ProblemKind, ProblemRow, Severity, Time};
+use abide_api::{ProblemKind, ProblemRow, Severity, Time};
 use abide_inspect::Fault;
 use abide_model::id::{Millis, NodeId};
 
 use super::command;
-use crate::activity::{HandlerActivity, UnfinishedReport};
+use crate::activity::{FINE_MS, HandlerActivity, UnfinishedReport};
 
 /// A failure rate covers at least this many ms. It extends further back until it covers [`CALLS_MIN`] calls.
 const WINDOW_MS_MIN: u64 = 60_000;
@@ -24,6 +24,7 @@ const MESSAGE_MAX: usize = 200;
 
 #[derive(Clone, Copy, Default)]
 struct FailureRate {
+    /// The invocations that ended without a cancellation, as in the alert `AbideHandlerFailing`.
     ended: u64,
     failed: u64,
     /// The age of the earliest failure, rounded down to whole slots.
@@ -33,19 +34,20 @@ struct FailureRate {
 impl FailureRate {
     /// Returns the recent rate of faults if it is high.
     fn if_high(report: &HandlerActivity) -> Option<Self> {
-        let activity = report.clone().document();
-        Self::above(WARNING_PERCENT, &activity, &activity.faults)
+        Self::above(WARNING_PERCENT, report, report.faults())
     }
 
     /// Returns the recent rate of `failures`, which are counted by slot, if it reaches `percent`.
-    fn above(percent: u64, activity: &Activity, failures: &[u32]) -> Option<Self> {
+    fn above(percent: u64, report: &HandlerActivity, failures: &[u32]) -> Option<Self> {
         let mut rate = Self::default();
-        for (slot, (ended, failed)) in (0..).zip(activity.ended.iter().zip(failures).rev()) {
-            let age_ms = slot * activity.slot_ms;
+        let slots = report.ended.iter().zip(failures).enumerate();
+        for (age, (slot, (ended, failed))) in (0..).zip(slots.rev()) {
+            let age_ms = age * FINE_MS;
             if age_ms > WINDOW_MS_MIN && rate.ended >= CALLS_MIN {
                 break;
             }
-            rate.ended += u64::from(*ended);
+            let cancelled = report.cancelled.get(slot).copied().unwrap_or_default();
+            rate.ended += u64::from(ended.saturating_sub(cancelled));
             rate.failed += u64::from(*failed);
             if *failed > 0 {
                 rate.age_ms = age_ms;
@@ -78,8 +80,7 @@ pub(super) fn rates(reports: &[(NodeId, HandlerActivity)], now: Time) -> Vec<Pro
             let severity = if rate.reaches(BAD_PERCENT) { Severity::Bad } else { Severity::Warning };
             (rate, severity, format!("{place} failed"), &total.last_failure)
         } else {
-            let activity = total.clone().document();
-            let rate = FailureRate::above(REFUSED_PERCENT, &activity, &activity.failed)?;
+            let rate = FailureRate::above(REFUSED_PERCENT, &total, &total.failed)?;
             (rate, Severity::Note, " were refused by the handler".to_owned(), &total.last_refusal)
         };
         // Older builds report no message.
@@ -203,6 +204,14 @@ mod tests {
         let local = cause(&[&[(0, 9_000, 0)], &[(0, 30, 30)]]);
         assert_eq!(local, Some((Severity::Bad, "30 of the last 30 calls on n2 failed".into())));
         assert_eq!((cause(&[&[(0, 4, 4)]]), cause(&[&[(0, 100, 19)]])), (None, None));
+    }
+
+    #[test]
+    fn cancellations_do_not_dilute_the_share_of_faults() {
+        let report =
+            HandlerActivity { ended: vec![100], cancelled: vec![90], failed: vec![3], ..HandlerActivity::default() };
+        let rows = rates(&[(NodeId(1), report.clone()), (NodeId(2), report)], Time::default());
+        assert_eq!(rows[0].cause, "6 of the last 20 calls failed");
     }
 
     #[test]
