@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::{
-    Content, Failure, JournalEntry, Matches, Signal, Spent, Time, TransactionSummary, Why, is_default, lenient,
+    Cause, Content, Failure, JournalEntry, Matches, Signal, Spent, SpentOn, Time, TransactionSummary, Why, is_default,
+    lenient,
 };
 
 /// The status of an invocation, in lifecycle order.
@@ -313,6 +314,16 @@ impl InvocationDetails {
     pub fn asked_to_stop(&self) -> Option<Time> {
         let asks = |entry: &&JournalEntry| entry.kind == "Signal" && entry.signal == Some(Signal::Number(1));
         self.journal.iter().find(asks).map(|entry| entry.appended_at)
+    }
+
+    /// Returns the label for a part of [`Self::spent`].
+    ///
+    /// A native flow journals a step when it ends. Until then, its time cannot be told from that of the code around it.
+    #[must_use]
+    pub fn spent_label(&self, on: SpentOn) -> &'static str {
+        let first = self.why.as_ref().and_then(|why| why.links.first());
+        let is_running = first.is_some_and(|link| matches!(link.cause, Cause::Code { .. }));
+        if on == SpentOn::Code && is_running { "own code or a running step" } else { on.words() }
     }
 }
 

@@ -56,7 +56,8 @@ fn head(invocation: &InvocationDetails, style: &Style) -> String {
     for column in Kind::ALL.iter().filter(|column| !HEADER_COLUMNS.contains(&column.name)) {
         line(&column.name.replace('-', " "), column.of(invocation).map(|of| fact(&of, style)));
     }
-    line("time spent", Some(invocation.spent.iter().map(part).collect::<Vec<_>>().join(", ")));
+    let parts: Vec<_> = invocation.spent.iter().map(|spent| part(invocation, spent)).collect();
+    line("time spent", Some(parts.join(", ")));
     line("on behalf of", Some(invocation.chain.iter().map(holder).collect::<Vec<_>>().join(" → ")));
     let callers = invocation.waiting_for_result as u64;
     line("awaited by", (callers > 0).then(|| count(callers, "caller")));
@@ -64,8 +65,8 @@ fn head(invocation: &InvocationDetails, style: &Style) -> String {
 }
 
 /// `steps 3s`.
-fn part(spent: &Spent) -> String {
-    format!("{} {}", spent.on.words(), span(Duration::from_millis(spent.ms)))
+fn part(invocation: &InvocationDetails, spent: &Spent) -> String {
+    format!("{} {}", invocation.spent_label(spent.on), span(Duration::from_millis(spent.ms)))
 }
 
 fn holder(holder: &Holder) -> String {
@@ -183,7 +184,7 @@ fn content(entry: &JournalEntry, style: &Style) -> String {
 
 #[cfg(test)]
 mod tests {
-    use abide_api::{Content, Failure, Invocation, Status, Time, Why, WhyLink};
+    use abide_api::{Content, Failure, Invocation, SpentOn, Status, Time, Why, WhyLink};
 
     use super::*;
 
@@ -198,6 +199,20 @@ mod tests {
 
     fn failed(message: &str) -> Option<Failure> {
         Some(Failure { code: 500, message: message.into(), ..Failure::default() })
+    }
+
+    #[test]
+    fn time_of_a_running_flow_is_not_claimed_as_own_code() {
+        let shown = |cause| {
+            let why = Some(Why::new(vec![WhyLink { cause, ..WhyLink::default() }]));
+            let spent = vec![Spent { on: SpentOn::Code, ms: 30_000 }, Spent { on: SpentOn::Sleep, ms: 20_000 }];
+            let summary = Invocation { why, ..Invocation::default() };
+            head(&InvocationDetails { summary, spent, ..InvocationDetails::default() }, &noon())
+        };
+        let running = shown(Cause::Code { since: Time::default() });
+        assert!(running.contains(" own code or a running step 30s, sleeps 20s\n"), "{running}");
+        let asleep = shown(Cause::Sleep { until: Time::default() });
+        assert!(asleep.contains(" own code 30s, sleeps 20s\n"), "{asleep}");
     }
 
     #[test]

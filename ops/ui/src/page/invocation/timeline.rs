@@ -105,7 +105,7 @@ fn breakdown(found: &InvocationDetails, lines: &[Line]) -> Markup {
                 @for bar in bars { (bar) }
             }
             ul { @for (kind, ms) in keys {
-                li class={ "key " (class(kind)) } { (kind.words()) @if let Some(ms) = ms { " " strong { (text::span(ms)) } } }
+                li class={ "key " (class(kind)) } { (found.spent_label(kind)) @if let Some(ms) = ms { " " strong { (text::span(ms)) } } }
             } }
         }
     }
