@@ -319,7 +319,7 @@ mod tests {
         let text = shown(Now { problems: vec![row], problems_omitted: 2, ..Now::default() });
         assert!(text.starts_with("x is ready, but has problems\n"), "{text}");
         assert!(text.contains("! Mail: no\\u{1b}[2J\n  3 dead letters; redrive\n… and 2 more: see "), "{text}");
-        assert!(text.ends_with("\nManual: ops/manual/src/guides/errors.md#redrive-a-dead-letter\n"), "{text}");
+        assert!(text.ends_with("\nManual: ops/manual/src/operate/alerts.md#abidedeadletters\n"), "{text}");
     }
 
     #[test]

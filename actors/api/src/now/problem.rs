@@ -123,20 +123,21 @@ impl ProblemRow {
 }
 
 impl ProblemKind {
-    /// Returns the page of the manual that explains the problem and its remedy, as a path in the repository.
+    /// Returns the page of the manual that explains the problem and its remedy, as a path in the repository. A problem
+    /// that raises one particular alert has the runbook of that alert.
     #[must_use]
     pub const fn manual_page(self) -> &'static str {
         match self {
             Self::Cluster => "ops/manual/src/operate/clusters.md#faults",
             Self::Hold => "ops/manual/src/operate/faulty-handlers.md",
-            Self::SlowCall => "ops/manual/src/operate/faulty-handlers.md#stuck-code",
-            Self::Deadlock => "ops/manual/src/reference/limits.md#deadlocks",
-            Self::Paused => "ops/manual/src/guides/errors.md#resume-a-paused-invocation",
-            Self::Version => "ops/manual/src/guides/deploys.md#keep-an-old-version-of-a-flow",
+            Self::SlowCall => "ops/manual/src/operate/alerts.md#abidethreadblocked",
+            Self::Deadlock => "ops/manual/src/operate/alerts.md#abidedeadlock",
+            Self::Paused => "ops/manual/src/operate/alerts.md#abideinvocationspaused",
+            Self::Failing | Self::Version => "ops/manual/src/operate/alerts.md#abideinvocationsretrying",
             Self::FailureRate => "ops/manual/src/operate/alerts.md#abidehandlerfailing",
-            Self::Failing | Self::Held => "ops/manual/src/operate/troubleshooting.md#an-invocation-is-stuck",
+            Self::Held => "ops/manual/src/operate/troubleshooting.md#an-invocation-is-stuck",
             Self::Schedule | Self::StaleSchedule => "ops/manual/src/guides/schedules.md",
-            Self::DeadLetters => "ops/manual/src/guides/errors.md#redrive-a-dead-letter",
+            Self::DeadLetters => "ops/manual/src/operate/alerts.md#abidedeadletters",
             Self::Silent => "ops/manual/src/operate/alerts.md#abidestepsilent",
             Self::Backlog => "ops/manual/src/operate/alerts.md#abidequeuegrowing",
             Self::Rejected => "ops/manual/src/operate/alerts.md#abiderequestsrejected",
@@ -148,8 +149,8 @@ impl ProblemKind {
             Self::Index => "ops/manual/src/operate/indexes.md#problems",
             Self::Projection => "ops/manual/src/operate/feeds.md#check-a-projection",
             Self::Subscription => "ops/manual/src/guides/kafka.md#watch-and-control-a-subscription",
-            Self::Prepared => "ops/manual/src/operate/transactions.md#a-turn-stays-prepared",
-            Self::Duplicates => "ops/manual/src/operate/transactions.md#duplicates-of-a-unique-field",
+            Self::Prepared => "ops/manual/src/operate/alerts.md#abideturnprepared",
+            Self::Duplicates => "ops/manual/src/operate/alerts.md#abideuniqueduplicates",
             Self::Erasure => "ops/manual/src/operate/erasure.md#unfinished-erasures",
             Self::StateWithoutCode | Self::WorkWithoutCode => {
                 "ops/manual/src/guides/deploys.md#add-or-remove-a-type-or-handler"

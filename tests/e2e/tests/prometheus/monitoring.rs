@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
+use abide_api::ProblemKind;
 use e2e::Http;
 use e2e::cluster::Plan;
 use serde_json::Value;
@@ -112,6 +113,29 @@ async fn dashboards_and_rules_on_three_busy_nodes_have_data() {
         for alert in alerts {
             prometheus.becomes_positive(&format!("ALERTS{{alertname=\"Abide{alert}\"}}")).await;
         }
+    }
+}
+
+#[test]
+fn problem_of_the_status_links_to_the_runbook_of_its_alert() {
+    let rules = fs::read_to_string(ops("prometheus/rules.yaml")).unwrap();
+    for (kind, alert) in [
+        (ProblemKind::FailureRate, "AbideHandlerFailing"),
+        (ProblemKind::Failing, "AbideInvocationsRetrying"),
+        (ProblemKind::Version, "AbideInvocationsRetrying"),
+        (ProblemKind::Paused, "AbideInvocationsPaused"),
+        (ProblemKind::DeadLetters, "AbideDeadLetters"),
+        (ProblemKind::Backlog, "AbideQueueGrowing"),
+        (ProblemKind::Rejected, "AbideRequestsRejected"),
+        (ProblemKind::Deadlock, "AbideDeadlock"),
+        (ProblemKind::Prepared, "AbideTurnPrepared"),
+        (ProblemKind::Duplicates, "AbideUniqueDuplicates"),
+        (ProblemKind::SlowCall, "AbideThreadBlocked"),
+        (ProblemKind::Silent, "AbideStepSilent"),
+    ] {
+        let (_, rule) = rules.split_once(&format!("- alert: {alert}\n")).unwrap();
+        let runbook = rule.lines().find_map(|line| line.trim().strip_prefix("runbook: "));
+        assert_eq!(runbook, Some(kind.manual_page()), "{kind:?}");
     }
 }
 
