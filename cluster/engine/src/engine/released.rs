@@ -14,6 +14,7 @@ use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
 use abide_model::table::{DeploymentRow, ServiceOverrides};
 use abide_model::view::{RawView, ReadError};
 
+use super::inspection::LetterPageResult;
 use super::{
     Declared, DeploymentChange, DeploymentError, Engine, NewDeployment, OrderKey, PartitionTables, Registered,
 };
@@ -97,12 +98,7 @@ impl Engine {
         self.inspection().keys(service, prefix, limit, after).await
     }
 
-    pub async fn letters(
-        &self,
-        service: Option<&str>,
-        limit: usize,
-        after: Option<&str>,
-    ) -> Result<Page<Letter, String>, EngineError> {
+    pub async fn letters(&self, service: Option<&str>, limit: usize, after: Option<&str>) -> LetterPageResult {
         self.inspection().letters(service, limit, after).await
     }
 

@@ -9,14 +9,12 @@ use tokio::time::Instant;
 use super::{Inspection, PAGE_TIME, parse_cursor};
 use crate::request::EngineError;
 
+/// A page of dead letters, with the cursor of the next one.
+pub(in crate::engine) type LetterPageResult = Result<Page<Letter, String>, EngineError>;
+
 impl Inspection {
     /// Returns up to `limit` dead letters, oldest first within each partition.
-    pub async fn letters(
-        &self,
-        service: Option<&str>,
-        limit: usize,
-        after: Option<&str>,
-    ) -> Result<Page<Letter, String>, EngineError> {
+    pub async fn letters(&self, service: Option<&str>, limit: usize, after: Option<&str>) -> LetterPageResult {
         self.letters_of(service, None, limit, after).await
     }
 
@@ -28,7 +26,7 @@ impl Inspection {
         handler: Option<&str>,
         limit: usize,
         after: Option<&str>,
-    ) -> Result<Page<Letter, String>, EngineError> {
+    ) -> LetterPageResult {
         let mut at = parse_cursor(after)?.unwrap_or(LetterCursor { partition: PartitionId(0), last: None });
         self.reader.check_partition(at.partition)?;
         let limit = limit.max(1);
@@ -65,7 +63,7 @@ impl Inspection {
         handler: Option<&str>,
         limit: usize,
         after: Option<&str>,
-    ) -> Result<Page<Letter, String>, EngineError> {
+    ) -> LetterPageResult {
         let mut pending: PendingLetters = match parse_cursor(after)? {
             Some(pending) => pending,
             None => self.current_letters(service).await?,
