@@ -1,6 +1,6 @@
 //! Checks the manifests and versions of the packages.
 
-use crate::repository::read;
+use crate::repository::{read, root};
 
 const MANIFEST: &str = include_str!("../../../Cargo.toml");
 const LOCK: &str = include_str!("../../../Cargo.lock");
@@ -38,6 +38,19 @@ fn packages_and_pages_name_the_current_version() {
     let outdated: Vec<_> =
         places.iter().filter(|(file, text)| !read(file).contains(&text.replace("VERSION", version))).collect();
     assert!(outdated.is_empty(), "these places lack {version}: {outdated:#?}");
+}
+
+/// Helm reads only files of the chart, and refuses a copied chart in which a link leads nowhere.
+#[test]
+fn chart_has_a_copy_of_the_alert_rules() {
+    const COPY: &str = "ops/package/helm/files/rules.yaml";
+    assert!(!root().join(COPY).is_symlink(), "{COPY} must be a file");
+
+    let rules = read("ops/prometheus/rules.yaml");
+    if std::env::var_os("BLESS").is_some() {
+        std::fs::write(root().join(COPY), &rules).unwrap();
+    }
+    assert!(read(COPY) == rules, "{COPY} is outdated; run `BLESS=1 cargo test -p tidy packages::`");
 }
 
 #[test]

@@ -11,6 +11,6 @@ metadata:
     {{ quote $key }}: {{ include "abide.value" $value | quote }}
     {{- end }}
 spec:
-  {{- /* The file is a link to ops/prometheus/rules.yaml. */}}
+  {{- /* The file is a copy of ops/prometheus/rules.yaml. */}}
   {{- .Files.Get "files/rules.yaml" | trim | nindent 2 }}
 {{- end }}
