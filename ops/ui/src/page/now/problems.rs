@@ -61,6 +61,8 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
         ProblemKind::Projection => "Projection",
         ProblemKind::Subscription => "Kafka",
         ProblemKind::Version | ProblemKind::StateWithoutCode | ProblemKind::WorkWithoutCode => "No code",
+        // Such a note counts only refusals, which the rest of the page does not call errors.
+        ProblemKind::FailureRate if problem.severity == Severity::Note => "Refusals",
         ProblemKind::FailureRate => "Error rate",
         ProblemKind::Failing => "Failing",
         ProblemKind::Schedule | ProblemKind::StaleSchedule => "Schedule",
