@@ -60,27 +60,75 @@ pub(super) fn is_cancel(message: &RawMessage) -> bool {
 
 /// Returns whether an operation that began after the entry `cancelled_at` has failed or timed out.
 fn has_failed_undo(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow, cancelled_at: u32) -> Result<bool, ReadError> {
-    let mut begun = BTreeSet::new();
-    // A timeout leaves only its sleep in the journal.
-    let mut ends_with_sleep = false;
+    let mut undo = UndoProgress::default();
     for index in cancelled_at + 1..row.journal_len {
         let Some(entry) = txn.get::<Journals>(&(id, index))? else { continue };
         let message = entry.message();
-        if !message.code.is_notification() {
-            begun.extend(message.completion_ids().unwrap_or_default());
-            continue;
+        if message.code.is_notification() {
+            undo.add_result(&message);
+        } else {
+            undo.add_command(&message);
         }
-        let notification: Notification = message.decode().unwrap_or_default();
-        if !matches!(notification.id, Some(NotificationId::Completion(completion)) if begun.contains(&completion)) {
-            continue;
-        }
-        // A call can enter the journal before the flow has seen the cancellation, which then spreads to the callee.
-        if let Some(NotificationResult::Failure(failure)) = notification.result
-            && !Outcome::failure(failure).is_bare_cancellation()
-        {
-            return Ok(true);
-        }
-        ends_with_sleep = message.code == Code::SLEEP_DONE;
     }
-    Ok(ends_with_sleep)
+    Ok(undo.has_failed || undo.has_timed_out())
+}
+
+/// The operations after a cancellation, by their completion ids.
+#[derive(Default)]
+struct UndoProgress {
+    begun: BTreeSet<u32>,
+    /// Steps and calls without a result.
+    unfinished: BTreeSet<u32>,
+    /// Steps and calls that have outlasted a sleep, and have not succeeded since.
+    overdue: BTreeSet<u32>,
+    /// The first of the begun sleeps to end.
+    first_wake: Option<u32>,
+    /// Whether the last result is that of a sleep, which may have begun before the cancellation.
+    ends_with_sleep: bool,
+    has_failed: bool,
+}
+
+impl UndoProgress {
+    fn add_command(&mut self, message: &RawMessage) {
+        let completions = message.completion_ids().unwrap_or_default();
+        if matches!(message.code, Code::RUN | Code::CALL) {
+            self.unfinished.extend(completions.last());
+        }
+        self.begun.extend(completions);
+    }
+
+    fn add_result(&mut self, message: &RawMessage) {
+        let is_sleep = message.code == Code::SLEEP_DONE;
+        if is_sleep {
+            self.overdue.append(&mut self.unfinished);
+            self.ends_with_sleep = true;
+        }
+
+        let notification: Notification = message.decode().unwrap_or_default();
+        let completion = match notification.id {
+            Some(NotificationId::Completion(completion)) if self.begun.contains(&completion) => completion,
+            _ => return,
+        };
+        self.unfinished.remove(&completion);
+        self.ends_with_sleep = is_sleep;
+        if is_sleep {
+            self.first_wake.get_or_insert(completion);
+        }
+        if let Some(NotificationResult::Failure(failure)) = notification.result {
+            // A call can enter the journal before the flow has seen the cancellation, which then spreads to the callee.
+            self.has_failed |= !Outcome::failure(failure).is_bare_cancellation();
+        } else {
+            self.overdue.remove(&completion);
+        }
+    }
+
+    /// The journal records a timeout as an ordinary sleep, so only the other entries show that it has dropped work.
+    fn has_timed_out(&self) -> bool {
+        // A native step enters the journal with its result, so a dropped one leaves only a gap in the ids.
+        let has_dropped_step = self.first_wake.is_some_and(|sleep| {
+            let later = self.begun.range(sleep..);
+            later.clone().zip(later.skip(1)).any(|(id, next)| next - id > 1)
+        });
+        self.ends_with_sleep || has_dropped_step || !self.overdue.is_empty()
+    }
 }

@@ -132,22 +132,46 @@ impl PartitionModel {
     }
 }
 
-/// Returns whether the journal has a cancellation, and the operations after it neither failed nor ended with a sleep.
+/// Returns whether the journal has a cancellation, and the operations after it neither failed nor timed out.
 pub(super) fn is_cleanly_cancelled(journal: &[(Code, bytes::Bytes)]) -> bool {
     let Some(cancelled_at) = journal.iter().position(is_cancel) else { return false };
     let later =
         journal[cancelled_at..].iter().map(|(code, payload)| RawMessage { code: *code, payload: payload.clone() });
     let (notes, commands): (Vec<_>, Vec<_>) = later.partition(|message| message.code.is_notification());
-    let begun = commands.iter().flat_map(|command| command.completion_ids().unwrap_or_default());
-    let begun: Vec<_> = begun.map(|completion| Some(NotificationId::Completion(completion))).collect();
+    let ids: Vec<_> = commands.iter().flat_map(|command| command.completion_ids().unwrap_or_default()).collect();
+    let begun: Vec<_> = ids.iter().map(|completion| Some(NotificationId::Completion(*completion))).collect();
 
     let decoded = notes.iter().map(|note| (note.code, note.decode::<Notification>().unwrap_or_default()));
-    let results: Vec<_> = decoded.filter(|(_, note)| begun.contains(&note.id)).collect();
+    let results: Vec<_> =
+        decoded.filter(|(code, note)| *code == Code::SLEEP_DONE || begun.contains(&note.id)).collect();
     let has_failed = results.iter().any(|(_, note)| match &note.result {
         Some(NotificationResult::Failure(failure)) => !Outcome::failure(failure.clone()).is_bare_cancellation(),
         _ => false,
     });
-    !has_failed && results.last().is_none_or(|(code, _)| *code != Code::SLEEP_DONE)
+    let has_timed_out = (cancelled_at..journal.len()).any(|index| starts_with_overdue_work(&journal[index..]));
+    let first_wake = results.iter().find_map(|(code, note)| match note.id {
+        Some(NotificationId::Completion(sleep)) if *code == Code::SLEEP_DONE && ids.contains(&sleep) => Some(sleep),
+        _ => None,
+    });
+    let last_id = ids.iter().copied().max().unwrap_or_default();
+    let has_gap = first_wake.is_some_and(|sleep| (sleep..last_id).any(|id| !ids.contains(&id)));
+    !has_failed && !has_timed_out && !has_gap && results.last().is_none_or(|(code, _)| *code != Code::SLEEP_DONE)
+}
+
+/// Returns whether the first entry is a step or call that outlasted a sleep and never succeeded.
+fn starts_with_overdue_work(entries: &[(Code, bytes::Bytes)]) -> bool {
+    let [(code @ (Code::RUN | Code::CALL), payload), later @ ..] = entries else { return false };
+    let command = RawMessage { code: *code, payload: payload.clone() };
+    let id = command.completion_ids().unwrap_or_default().pop().map(NotificationId::Completion);
+    let mut has_outlasted = false;
+    for (code, payload) in later.iter().filter(|(code, _)| code.is_notification()) {
+        let note = Notification::decode(payload.clone()).unwrap_or_default();
+        if note.id == id {
+            return has_outlasted && matches!(note.result, Some(NotificationResult::Failure(_)));
+        }
+        has_outlasted |= *code == Code::SLEEP_DONE;
+    }
+    has_outlasted
 }
 
 fn is_cancel((code, payload): &(Code, bytes::Bytes)) -> bool {

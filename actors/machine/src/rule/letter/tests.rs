@@ -170,6 +170,43 @@ fn undo_that_times_out_leaves_a_letter_without_a_redrive() {
 }
 
 #[test]
+fn undo_that_times_out_before_a_successful_step_leaves_a_letter() {
+    // A native step without a result has no entry.
+    let undos = [(vec![], 4), (vec![run(3)], 4), (vec![call(invoke(9, plain_flow()), 3)], 5)];
+    for (undo, next) in undos {
+        let mut world = cancelled_after(vec![run(1)]);
+        world.append(id(1), [vec![sleep(2000, 2)], undo].concat());
+        world.at(2000).apply(fire());
+        world.append(id(1), vec![run(next), ran(next, "reported")]);
+        assert!(!end_with(&mut world, 502).is_cancellation());
+        assert_letter_refuses_redrive(&mut world);
+    }
+}
+
+#[test]
+fn undo_under_an_earlier_timeout_fails_only_without_its_result() {
+    for is_undone in [false, true] {
+        let mut world = cancelled_after(vec![sleep(2000, 1)]);
+        world.at(2000).apply(fire());
+        if is_undone {
+            world.append(id(1), vec![run(3), ran(3, "undone")]);
+        }
+        assert_eq!(end_with(&mut world, 502).is_cancellation(), is_undone);
+        assert_eq!(letters(&world).is_empty(), is_undone);
+    }
+}
+
+#[test]
+fn undo_after_a_plain_sleep_counts_as_cancelled() {
+    // The cancellation has dropped the step 1.
+    let mut world = cancelled_after(vec![]);
+    world.append(id(1), vec![sleep(2000, 2)]);
+    world.at(2000).apply(fire());
+    world.append(id(1), vec![run(3), ran(3, "undone")]);
+    assert!(end_with(&mut world, 502).is_cancellation());
+}
+
+#[test]
 fn undo_that_exhausts_its_attempts_leaves_a_letter_without_a_redrive() {
     let mut world = cancelled_after(vec![run(1)]);
     world.fail(id(1), Next::Fail(true));
