@@ -28,7 +28,8 @@ pub(crate) struct Device {
     site: String,
     firmware: String,
     display: String,
-    outbox: Log<Command>,
+    last_number: u64,
+    outbox: Log<(u64, Command)>,
 }
 // ANCHOR_END: device
 
@@ -41,27 +42,31 @@ impl Device {
     }
 
     // ANCHOR: outbox
-    fn command(&mut self, _cx: &mut Turn, command: Command) -> Result<(), FleetError> {
+    fn command(&mut self, cx: &mut Turn, command: Command) -> Result<(), FleetError> {
         self.check_registered()?;
         let (Command::Show(text) | Command::Install(text)) = &command;
         check_text(text)?;
         if self.outbox.len() >= OUTBOX_MAX {
             return Err(FleetError::OutboxFull { waiting: self.outbox.len() });
         }
-        self.outbox.push(command);
+        // The time in microseconds keeps the numbers growing after a deletion or a restore.
+        self.last_number = (self.last_number + 1).max(cx.now().0 * 1_000);
+        self.outbox.push((self.last_number, command));
         Ok(())
     }
 
     #[handler(private)]
-    fn outbox(&self, _cx: &Read) -> &Log<Command> {
+    fn outbox(&self, _cx: &Read) -> &Log<(u64, Command)> {
         &self.outbox
     }
 
-    /// Removes the commands up to `index`. A repeated acknowledgement finds none.
+    /// Removes the commands up to `number`. A repeated acknowledgement finds none.
     #[handler(private)]
-    fn acknowledge(&mut self, cx: &mut Turn, index: u64) -> Result<(), FleetError> {
-        require(index < self.outbox.end(), "this command was never sent")?;
-        for command in self.outbox.range(..=index) {
+    fn acknowledge(&mut self, cx: &mut Turn, number: u64) -> Result<(), FleetError> {
+        require(number <= self.last_number, "this command was never sent")?;
+        let mut index = self.outbox.end() - self.outbox.len();
+        for (_, command) in self.outbox.iter().take_while(|entry| entry.0 <= number) {
+            index += 1;
             metrics::counter!("devices_commands_applied_total").increment(1);
             match command {
                 Command::Show(text) => self.display = text,
@@ -71,7 +76,7 @@ impl Device {
                 }
             }
         }
-        self.outbox.trim(index + 1);
+        self.outbox.trim(index);
         Ok(())
     }
     // ANCHOR_END: outbox

@@ -1,6 +1,6 @@
 //! Connects a device's WebSocket to its object, on any node.
 //!
-//! The node sends each command as the JSON `[index, command]`. The device acknowledges it with the index, and sends
+//! The node sends each command as the JSON `[number, command]`. The device acknowledges it with the number, and sends
 //! pings as heartbeats.
 
 use abide::prelude::*;
@@ -38,12 +38,12 @@ async fn relay(client: &Client, id: &str, mut socket: WebSocket) -> Result<(), B
     loop {
         tokio::select! {
             Some(entry) = commands.next() => {
-                let (index, command) = entry?;
-                socket.send(Message::text(serde_json::to_string(&(index, command))?)).await?;
+                let (_index, numbered) = entry?;
+                socket.send(Message::text(serde_json::to_string(&numbered)?)).await?;
             }
             message = socket.recv() => {
                 match message.transpose()? {
-                    Some(Message::Text(index)) => device.acknowledge(index.parse()?).await?,
+                    Some(Message::Text(number)) => device.acknowledge(number.parse()?).await?,
                     Some(Message::Ping(_)) => device.heartbeat().await?,
                     Some(_) => {}
                     None => return Ok(()),

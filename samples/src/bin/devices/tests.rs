@@ -41,7 +41,17 @@ async fn register(client: &Client, site: &str, ids: &[&str]) {
 }
 
 async fn outbox(client: &Client, id: &str) -> Vec<Command> {
-    client.object::<Device>(id).outbox(0).await.unwrap().entries
+    let page = client.object::<Device>(id).outbox(0).await.unwrap();
+    page.entries.into_iter().map(|(_, command)| command).collect()
+}
+
+async fn oldest_number(client: &Client, id: &str) -> u64 {
+    client.object::<Device>(id).outbox(0).await.unwrap().entries[0].0
+}
+
+async fn acknowledge_oldest(client: &Client, id: &str) {
+    let number = oldest_number(client, id).await;
+    client.object::<Device>(id).acknowledge(number).await.unwrap();
 }
 
 async fn offline(client: &Client) -> Vec<String> {
@@ -56,9 +66,10 @@ async fn outbox_over_crashes_keeps_the_unacknowledged_commands(world: World) {
     let device = client.object::<Device>("a");
     device.command(show("one")).await.unwrap();
     device.command(show("two")).await.unwrap();
-    device.acknowledge(0).await.unwrap();
-    device.acknowledge(0).await.unwrap();
-    assert!(matches!(device.acknowledge(2).await, Err(CallError::Domain(FleetError::Invalid { .. }))));
+    let number = oldest_number(&client, "a").await;
+    device.acknowledge(number).await.unwrap();
+    device.acknowledge(number).await.unwrap();
+    assert!(matches!(device.acknowledge(u64::MAX).await, Err(CallError::Domain(FleetError::Invalid { .. }))));
     assert_eq!(outbox(&client, "a").await, [show("two")]);
 }
 
@@ -96,14 +107,14 @@ async fn rollout_stops_at_a_pause_and_at_an_unconfirmed_wave(world: World) {
     let rollout = client.object::<Rollout>("2.0");
     rollout.start(Plan { devices: ids.map(String::from).into(), wave_size: 1 }).await.unwrap();
     world.settle().await;
-    client.object::<Device>("a").acknowledge(0).await.unwrap();
+    acknowledge_oldest(&client, "a").await;
     rollout.pause().await.unwrap();
     world.advance(DAY).await;
     assert!(outbox(&client, "b").await.is_empty());
 
     rollout.resume().await.unwrap();
     world.settle().await;
-    client.object::<Device>("b").acknowledge(0).await.unwrap();
+    acknowledge_oldest(&client, "b").await;
     world.advance(DAY).await;
     let progress = rollout.progress().await.unwrap();
     assert_eq!(progress.phase, Phase::Paused);
@@ -112,7 +123,7 @@ async fn rollout_stops_at_a_pause_and_at_an_unconfirmed_wave(world: World) {
 
     rollout.resume().await.unwrap();
     world.settle().await;
-    client.object::<Device>("d").acknowledge(0).await.unwrap();
+    acknowledge_oldest(&client, "d").await;
     world.advance(2 * WAVE_TIME).await;
     assert_eq!(rollout.progress().await.unwrap().phase, Phase::Done);
     assert_eq!(outbox(&client, "c").await, install);

@@ -22,8 +22,8 @@ const APPLIED_MAX: usize = 100_000;
 #[derive(Default)]
 pub(crate) struct Firmware {
     pub(super) id: String,
-    /// The index after that of the last applied command. A real device stores it with the command's effect.
-    next_index: Cell<u64>,
+    /// The number of the last applied command. A real device stores it with the command's effect.
+    last_number: Cell<u64>,
     pub(crate) applied: RefCell<Vec<Command>>,
     pub(super) connections: Cell<u64>,
     /// Commands that arrived again, because their acknowledgement was lost.
@@ -58,9 +58,9 @@ impl Firmware {
                 message = socket.next() => {
                     heard_at = Instant::now();
                     if let Message::Text(json) = message.ok_or("the node has closed the socket")?? {
-                        let (index, command): (u64, Command) = serde_json::from_str(json.as_str())?;
-                        self.receive(index, command);
-                        socket.send(Message::text(index.to_string())).await?;
+                        let (number, command): (u64, Command) = serde_json::from_str(json.as_str())?;
+                        self.receive(number, command);
+                        socket.send(Message::text(number.to_string())).await?;
                     }
                 }
                 _ = heartbeats.tick() => {
@@ -75,13 +75,13 @@ impl Firmware {
     }
 
     // ANCHOR: receive
-    pub(crate) fn receive(&self, index: u64, command: Command) {
-        if index < self.next_index.get() {
+    pub(crate) fn receive(&self, number: u64, command: Command) {
+        if number <= self.last_number.get() {
             self.repeats.set(self.repeats.get() + 1);
             return;
         }
         self.apply(command);
-        self.next_index.set(index + 1);
+        self.last_number.set(number);
     }
     // ANCHOR_END: receive
 

@@ -1,5 +1,6 @@
 //! Tests the route and the simulator over real sockets.
 
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use abide::{Config, Running};
 use futures_util::StreamExt as _;
 use tokio::time::{sleep, timeout};
 
-use super::{outbox, register, show};
+use super::{oldest_number, outbox, register, show};
 use crate::device::Device;
 use crate::pager::LogPager;
 use crate::server;
@@ -24,22 +25,14 @@ async fn start(dir: &Path) -> Running {
     server(Arc::new(LogPager)).config(config).start().await.unwrap()
 }
 
-#[tokio::test]
-async fn command_without_acknowledgement_survives_a_restart_and_is_applied_once() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = start(dir.path()).await;
-    register(&node.client(), "berlin", &["a"]).await;
-    for text in ["one", "two"] {
+async fn send(node: &Running, texts: &[&str]) {
+    for text in texts {
         node.client().object::<Device>("a").command(show(text)).await.unwrap();
     }
-    let firmware = Firmware::new("a".into());
-    let (mut socket, _) = tokio_tungstenite::connect_async(format!("ws://{}/sockets/a", node.ingress())).await.unwrap();
-    let first = timeout(PATIENCE, socket.next()).await.unwrap().unwrap().unwrap();
-    assert_eq!(first.to_text().unwrap(), r#"[0,{"show":"one"}]"#);
-    firmware.receive(0, show("one"));
-    node.stop().await;
+}
 
-    let node = start(dir.path()).await;
+/// Runs the device until it has acknowledged all commands.
+async fn drain(node: &Running, firmware: &Firmware) {
     let nodes = Nodes::new(&[node.ingress_url()]).unwrap();
     let drained = async {
         while !outbox(&node.client(), "a").await.is_empty() {
@@ -50,6 +43,58 @@ async fn command_without_acknowledgement_survives_a_restart_and_is_applied_once(
         drained = timeout(PATIENCE, drained) => drained.unwrap(),
         never = firmware.run(&nodes) => match never {},
     }
+}
+
+fn copy_folder(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap();
+        if entry.path().is_dir() {
+            copy_folder(&entry.path(), &to.join(entry.file_name()));
+        } else {
+            fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn device_with_an_older_or_a_new_outbox_applies_each_command_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let [original, backup, empty] = ["original", "backup", "empty"].map(|name| dir.path().join(name));
+    let node = start(&original).await;
+    register(&node.client(), "berlin", &["a"]).await;
+    send(&node, &["one"]).await;
+    node.stop().await;
+    copy_folder(&original, &backup);
+
+    // The backup still holds "one", and its outbox grows past the device's position before the device connects.
+    let firmware = Firmware::new("a".into());
+    for (folder, texts) in [(original, &["two"][..]), (backup, &["three", "four"]), (empty, &["five"])] {
+        let node = start(&folder).await;
+        register(&node.client(), "berlin", &["a"]).await;
+        send(&node, texts).await;
+        drain(&node, &firmware).await;
+        node.stop().await;
+    }
+    assert_eq!(*firmware.applied.borrow(), ["one", "two", "three", "four", "five"].map(show));
+}
+
+#[tokio::test]
+async fn command_without_acknowledgement_survives_a_restart_and_is_applied_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    register(&node.client(), "berlin", &["a"]).await;
+    send(&node, &["one", "two"]).await;
+    let firmware = Firmware::new("a".into());
+    let (mut socket, _) = tokio_tungstenite::connect_async(format!("ws://{}/sockets/a", node.ingress())).await.unwrap();
+    let first = timeout(PATIENCE, socket.next()).await.unwrap().unwrap().unwrap();
+    let number = oldest_number(&node.client(), "a").await;
+    assert_eq!(first.to_text().unwrap(), format!(r#"[{number},{{"show":"one"}}]"#));
+    firmware.receive(number, show("one"));
+    node.stop().await;
+
+    let node = start(dir.path()).await;
+    drain(&node, &firmware).await;
     assert_eq!(*firmware.applied.borrow(), [show("one"), show("two")]);
     assert_eq!(firmware.repeats.get(), 1);
 
