@@ -45,6 +45,8 @@ pub struct Filter {
     newer: Option<Duration>,
     /// The current deployment of each deployed service, if the filter has the condition `deployment`.
     deployments: BTreeMap<String, String>,
+    /// Whether invocations that failed after a cancellation are left out. Only unsorted scans apply this.
+    pub(crate) skips_cancelled: bool,
 }
 
 /// A syntax error in a filter.
@@ -191,6 +193,15 @@ impl Filter {
         if self.statuses.is_empty() {
             self.statuses.extend(Status::ALL.into_iter().filter(|status| (*status == Status::Completed) == completed));
         }
+        self
+    }
+
+    /// Leaves out cancelled invocations, so that a restart in bulk does not run them. A filter that lists ids, or whose
+    /// `error` names a cancellation, is unchanged.
+    #[must_use]
+    pub fn for_restart(mut self) -> Self {
+        let names_cancellation = self.error.as_ref().is_some_and(|part| part.to_lowercase().contains("cancel"));
+        self.skips_cancelled = self.ids.is_empty() && !names_cancellation;
         self
     }
 

@@ -7,6 +7,7 @@
 
 mod backlog;
 mod blocked;
+mod cancelled;
 mod deadlocks;
 mod duplicates;
 mod entries;
@@ -121,6 +122,10 @@ impl Budget {
     fn take(&mut self, bytes: usize) -> bool {
         self.rows = self.rows.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(bytes);
+        self.remains()
+    }
+
+    fn remains(&self) -> bool {
         self.rows > 0 && self.bytes > 0
     }
 }

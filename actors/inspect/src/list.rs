@@ -16,6 +16,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 
+use crate::cancelled::has_failed_after_cancel;
 use crate::{BadCursor, Budget, Filter, invocation, key_after, visit, waits};
 
 /// Maximum invocations per query, because finding the reason for each wait takes further reads.
@@ -215,7 +216,7 @@ impl Range {
         &self,
         view: &dyn RawView,
         budget: &mut Budget,
-        mut keep: impl FnMut(InvocationId, Invocation) -> ControlFlow<()>,
+        mut keep: impl FnMut(InvocationId, Invocation) -> Result<ControlFlow<()>, ReadError>,
     ) -> Result<Option<RowKey>, ReadError> {
         let from = &self.from;
         let to = &self.to;
@@ -226,7 +227,7 @@ impl Range {
             } else {
                 view.get::<Invocations>(&id)?.map(|row| invocation::active(id, row))
             };
-            Ok(found.map_or(ControlFlow::Continue(()), |found| keep(id, found)))
+            found.map_or(Ok(ControlFlow::Continue(())), |found| keep(id, found))
         };
         match self.table() {
             Timers::TAG => visit::<Timers>(view, from, to, budget, |timer, _| {
@@ -236,9 +237,9 @@ impl Range {
                 find(listing.invocation, listing.group.status == StatusKind::Failed)
             }),
             Completions::TAG => {
-                visit::<Completions>(view, from, to, budget, |id, row| Ok(keep(id, invocation::completed(id, row))))
+                visit::<Completions>(view, from, to, budget, |id, row| keep(id, invocation::completed(id, row)))
             }
-            _ => visit::<Invocations>(view, from, to, budget, |id, row| Ok(keep(id, invocation::active(id, row)))),
+            _ => visit::<Invocations>(view, from, to, budget, |id, row| keep(id, invocation::active(id, row))),
         }
     }
 }
@@ -372,12 +373,17 @@ fn walk(
     found: &mut Vec<(InvocationId, Invocation)>,
     budget: &mut Budget,
 ) -> Result<Option<ListCursor>, ReadError> {
+    let mut journal_budget = Budget::default();
     for range in plan.remaining(view, place)? {
         let last = range.scan_matches(view, budget, |id, invocation| {
             if plan.filter.matches(id, &invocation, plan.now) {
-                found.push((id, invocation));
+                let is_skipped = plan.filter.skips_cancelled && has_failed_after_cancel(view, id, &mut journal_budget)?;
+                if !is_skipped {
+                    found.push((id, invocation));
+                }
             }
-            if found.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            let has_room = found.len() < limit && journal_budget.remains();
+            Ok(if has_room { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
         })?;
         if let Some(last) = last {
             return Ok(Some(ListCursor::Behind(last)));

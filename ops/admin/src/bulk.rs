@@ -69,6 +69,7 @@ async fn run(
                 return Err(AdminError::invalid(reason));
             }
             let filter = filter.ordered(kind.is_for_completed());
+            let filter = if kind == InvocationOrder::Restart { filter.for_restart() } else { filter };
             let limit = batch.limit.unwrap_or(BATCH_MAX);
             let most = if batch.dry_run { COUNT_MAX } else { BATCH_MAX };
             if !(1..=most).contains(&limit) {

@@ -75,7 +75,7 @@ pub(crate) enum InvocationsCommand {
     Purge(SelectionArgs),
     /// Delete the journals of completed invocations and keep their results.
     PurgeJournal(SelectionArgs),
-    /// Run completed invocations again as new invocations.
+    /// Run completed invocations again as new invocations. A filter skips cancelled ones.
     #[command(visible_alias = "restart-as-new")]
     Restart {
         #[command(flatten)]

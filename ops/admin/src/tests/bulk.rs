@@ -25,6 +25,43 @@ async fn batch_of_ids_reports_each_result() {
     assert_eq!(api.get(&format!("/invocations/{new}")).await["restarted_from"], ids[2]);
 }
 
+/// Returns a payment that has failed with `ending`, after a cancellation or after its signal.
+async fn failed_payment(api: &TestApi, ending: &str, is_cancelled: bool) -> String {
+    let key = format!("{ending}-{is_cancelled}");
+    let id = api.invoke("Payment", "pay", json!({ "key": key, "input": ending })).await;
+    // A flow that has not begun leaves no record of its cancellation.
+    while api.get(&format!("/invocations/{id}")).await["journal_size"].as_u64() < Some(2) {}
+    if is_cancelled {
+        api.send(Method::PATCH, &format!("/invocations/{id}/cancel"), "").await;
+    } else {
+        api.engine.signal(id, "go".into(), SignalResult::Value(Content { content: "null".into() })).await.unwrap();
+    }
+    api.listed(&format!("key={key} status=failed"), 1).await.remove(0)
+}
+
+#[tokio::test]
+async fn restart_by_filter_skips_cancelled_invocations_unless_it_names_them() {
+    let api = TestApi::new(Headless::with(fixtures::payments()));
+    let declined = failed_payment(&api, "reworded", false).await;
+    let cancelled = failed_payment(&api, "unchanged", true).await;
+    failed_payment(&api, "reworded", true).await;
+    failed_payment(&api, "failed-undo", true).await;
+
+    let dry_run = async |order, filter: &str| batch(&api, order, json!({ "filter": filter, "dry_run": true })).await;
+    for filter in ["status=failed", "result=failure", "service=Payment"] {
+        assert_eq!(dry_run("restart-as-new", filter).await["invocation_ids"], json!([declined]), "{filter}");
+    }
+    for filter in ["error=cancelled".to_owned(), format!("id={cancelled}")] {
+        assert_eq!(dry_run("restart-as-new", &filter).await["invocation_ids"], json!([cancelled]), "{filter}");
+    }
+    assert_eq!(dry_run("purge", "status=failed").await["matched"], 4);
+
+    let by_filter = batch(&api, "restart-as-new", json!({ "filter": "status=failed" })).await;
+    assert_eq!((&by_filter["matched"], &by_filter["succeeded"][0]["old_invocation_id"]), (&json!(1), &json!(declined)));
+    let by_id = batch(&api, "restart-as-new", json!({ "invocation_ids": [cancelled] })).await;
+    assert_eq!(by_id["succeeded"][0]["old_invocation_id"], cancelled);
+}
+
 async fn ui(api: &TestApi, method: Method, path: &str, form: String) -> Response {
     let request = Request::builder().method(method).uri(path).header("host", "localhost");
     let request = request.header("origin", "http://localhost").header("sec-fetch-site", "same-origin");

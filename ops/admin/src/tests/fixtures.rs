@@ -53,6 +53,27 @@ impl Signup {
     }
 }
 
+#[object(journal_retention = "1h")]
+struct Payment {}
+
+#[handlers]
+impl Payment {
+    /// Fails after the signal `go` or a cancellation, in the way that `ending` names.
+    async fn pay(&mut self, cx: &mut Flow, ending: String) -> Result<(), Terminal> {
+        cx.run("reserve", || async { Ok(()) }).await?;
+        let approval = cx.signal::<()>("go").await;
+        match ending.as_str() {
+            "unchanged" => approval,
+            "failed-undo" => cx.run("refund", || async { Err(StepError::terminal(502, "the bank is down")) }).await,
+            _ => Err(Terminal::new(500, "not paid")),
+        }
+    }
+}
+
+pub(super) fn payments() -> Registry {
+    Registry::builder().bind::<Payment>().build()
+}
+
 pub(super) fn registry() -> Registry {
     Registry::builder().bind::<Desk>().bind::<Greeter>().bind::<Signup>().build()
 }

@@ -221,7 +221,11 @@ fn preview(
             let applies = |status: &Status| (*status == Status::Completed) == order.verb.is_for_completed();
             let filter = with_default_statuses(filter, Status::ALL.into_iter().filter(applies));
             let path = Path::of(["invocations"]).with("filter", Some(filter)).with("limit", Some(SAMPLE));
-            let sample = context.admin.get(&path)?;
+            let mut sample = context.admin.get::<Invocations>(&path)?.read();
+            // A restart skips cancelled invocations, but the list has them.
+            if let (InvocationOrder::Restart, Some(ids)) = (order.verb, &dry.invocation_ids) {
+                sample.invocations.retain(|invocation| ids.contains(&invocation.id));
+            }
             context.output.note(sample_table(&sample, matched, &context.output.style()).trim_end());
         }
     }

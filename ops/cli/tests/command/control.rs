@@ -198,6 +198,16 @@ fn preview_samples_only_invocations_that_the_order_applies_to() {
 }
 
 #[test]
+fn preview_of_a_restart_omits_the_invocations_that_it_skips() {
+    for (selected, is_shown) in [("inv_1a", true), ("inv_1z", false)] {
+        let matched = json!({ "matched": 1, "invocation_ids": [selected], "succeeded": [], "failed": [] }).to_string();
+        let fake = FakeServer::start(&[("POST /internal", 200, &matched), ("GET /invocations?", 200, SAMPLE)]);
+        let ran = fake.run(&["inv", "restart", "--status", "failed", "--dry-run"]);
+        assert_eq!((ran.code, ran.err.contains("inv_1a")), (0, is_shown), "{ran:?}");
+    }
+}
+
+#[test]
 fn deployment_drain_continues_after_an_empty_page() {
     let fake = FakeServer::start(&[
         ("GET /invocations?after=p1.s", 200, r#"{"invocations":[]}"#),
