@@ -45,10 +45,7 @@ async fn ticket(client: &Client, order: &str) -> String {
 
 /// Decodes the order's error from an untyped call error.
 fn ended_with(error: CallError<AnyError>) -> CheckoutError {
-    match error.typed() {
-        CallError::Domain(error) => error,
-        other => panic!("{other:?}"),
-    }
+    error.typed::<CheckoutError>().into()
 }
 
 /// Completes tickets from within the program.

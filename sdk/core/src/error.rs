@@ -2,7 +2,7 @@
 
 pub mod derived;
 
-use std::any::Any;
+use std::any::{Any, type_name};
 use std::fmt;
 use std::time::Duration;
 
@@ -75,8 +75,8 @@ impl Terminal {
 /// [`Terminal`] ends the step, also inside a box or an `anyhow::Error`. A `Box<dyn Error + Send + Sync>` needs
 /// [`StepError::boxed`].
 ///
-/// `?` keeps the causes of an error in its message. The constructors keep those that `{:#}` prints, as it does for an
-/// `anyhow::Error`. Convert any other error first: `StepError::terminal(400, StepError::from(error))`.
+/// `?` keeps the causes of an error in its message. The constructors keep those of an `anyhow::Error` or an
+/// `eyre::Report`. Convert any other error first: `StepError::terminal(400, StepError::from(error))`.
 pub struct StepError {
     kind: StepErrorKind,
 }
@@ -170,12 +170,12 @@ impl StepError {
 
 /// Returns the text of `message`, followed by its causes if its alternate form lists them.
 ///
-/// `Display` offers no other way to the causes. Other alternate forms, such as indented JSON, are not used.
-fn text_with_causes(message: &impl fmt::Display) -> String {
-    let plain = message.to_string();
-    let alternate = format!("{message:#}");
-    let lists_causes = alternate.strip_prefix(&plain).is_some_and(|rest| rest.starts_with(": "));
-    if lists_causes { alternate } else { plain }
+/// The type's name decides, because `T` may borrow and so cannot be downcast. Trying both forms would not do: some
+/// values, such as those of `itertools::format`, panic when they are displayed twice.
+fn text_with_causes<T: fmt::Display>(message: &T) -> String {
+    let name = type_name::<T>().trim_start_matches('&');
+    let lists_causes = name == type_name::<anyhow::Error>() || name == "eyre::Report";
+    if lists_causes { format!("{message:#}") } else { message.to_string() }
 }
 
 /// Errors that `?` converts into a [`StepError`]. The trait exists to give all other errors a hint from the compiler.
@@ -377,7 +377,8 @@ pub enum CallError<E> {
     /// The handler returned this error.
     Domain(E),
     /// The invocation failed without an error of type `E`, for example because it was cancelled or
-    /// killed. A [withheld](CallError::is_withheld) result also has this form.
+    /// killed. A [withheld](CallError::is_withheld) result also has this form, and so has the [`Terminal`] variant of a
+    /// [derived](macro@crate::HandlerError) error.
     Terminal {
         /// HTTP-like code.
         code: u16,
@@ -420,7 +421,7 @@ impl<E: HandlerError> CallError<E> {
         let Terminal { code, message } = Terminal::of(failure);
         let own = failure.fact(ERROR_METADATA).and_then(|json| E::received(code, &message, json));
         if let Some(error) = own {
-            return Self::Domain(error);
+            return Self::returned(error);
         }
         match failure.stable_code() {
             Some(error::INVALID_REQUEST | error::TOO_LARGE) => Self::Rejected { code, message },
@@ -434,6 +435,14 @@ impl<E: HandlerError> CallError<E> {
             Some(error::NOT_FOUND) => Self::NotFound { message },
             Some(error::OUTCOME_UNKNOWN) => Self::OutcomeUnknown(None),
             _ => Self::Terminal { code, message },
+        }
+    }
+
+    /// Converts an error that a handler has returned. A cancellation has one form, whether the flow had begun or not.
+    fn returned(error: E) -> Self {
+        match error.__terminal().cloned() {
+            Some(Terminal { code, message }) => Self::Terminal { code, message },
+            None => Self::Domain(error),
         }
     }
 
@@ -480,7 +489,7 @@ impl CallError<AnyError> {
     pub fn typed<E: HandlerError>(self) -> CallError<E> {
         match self {
             Self::Domain(AnyError { code, message, value }) => match E::received(code, &message, &value.to_string()) {
-                Some(error) => CallError::Domain(error),
+                Some(error) => CallError::returned(error),
                 None => CallError::Terminal { code, message },
             },
             Self::Terminal { code, message } => CallError::Terminal { code, message },
@@ -624,9 +633,11 @@ mod tests {
     #[test]
     fn step_error_constructors_keep_the_causes() {
         let chain = || anyhow::Error::from(query_error());
+        let borrowed = chain();
         let errors = [
             StepError::terminal(400, chain()),
             StepError::retryable(chain()),
+            StepError::retryable(&borrowed),
             StepError::retry_in(Duration::ZERO, chain()),
             StepError::retry_after(Some("1"), chain()),
             StepError::boxed(Box::new(query_error())),
@@ -635,6 +646,17 @@ mod tests {
         for error in errors {
             assert_eq!(error.to_string(), "query failed: reset");
         }
+    }
+
+    #[test]
+    fn step_error_displays_its_message_once() {
+        struct Once(std::cell::Cell<Option<&'static str>>);
+        impl fmt::Display for Once {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(self.0.take().unwrap())
+            }
+        }
+        assert_eq!(StepError::retryable(Once(Some("a, b").into())).to_string(), "a, b");
     }
 
     #[test]

@@ -87,6 +87,10 @@ fn platform(code: u16, message: &str) -> SessionError {
     SessionError::Platform(Terminal::new(code, message))
 }
 
+fn terminal(code: u16, message: &str) -> CallError<SessionError> {
+    CallError::Terminal { code, message: message.to_owned() }
+}
+
 #[test]
 fn derived_code_is_that_of_the_variant_or_its_content() {
     assert_eq!(Closed.code(), 423);
@@ -117,23 +121,26 @@ async fn error_of_a_transaction_stays_itself_only_with_the_same_type(world: Worl
     let own = client.object::<Session>("s").transact(true).await;
     assert_eq!(own, Err(CallError::Domain(SessionError::Declined(7))));
     let other = client.object::<Session>("s").transact(false).await;
-    assert_eq!(other, Err(CallError::Domain(platform(409, "part 1 (Session/b/plug): the plug is busy"))));
+    assert_eq!(other, Err(terminal(409, "part 1 (Session/b/plug): the plug is busy")));
 }
 
 #[abide::test(bind(Session))]
 async fn timeout_in_a_helper_converts_to_408(world: World) {
     let result = world.client().object::<Session>("s").wait().await;
-    assert_eq!(result, Err(CallError::Domain(platform(408, "timed out"))));
+    assert_eq!(result, Err(terminal(408, "timed out")));
 }
 
+/// The flow waits inside a timeout, which must not report the cancellation as `Elapsed`.
 #[abide::test(bind(Session))]
-async fn caller_of_a_cancelled_flow_receives_its_own_error(world: World) {
+async fn cancellation_of_a_begun_flow_is_no_domain_error(world: World) {
     let client = world.client();
     let sent = client.object::<Session>("s").wait().idempotency_key("once").send().await.unwrap();
     world.advance(HOUR / 2).await;
     client.invocation(sent.id).cancel().await.unwrap();
     let result = client.object::<Session>("s").wait().idempotency_key("once").await;
-    assert_eq!(result, Err(CallError::Domain(SessionError::Platform(Terminal::cancelled()))));
+    assert_eq!(result, Err(terminal(409, "cancelled")));
+    let attached = client.invocation(sent.id).attach::<()>().await;
+    assert_eq!(attached.map_err(CallError::typed), result);
 }
 
 #[abide::test(bind(Session))]

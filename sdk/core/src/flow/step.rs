@@ -162,7 +162,7 @@ where
     /// ```
     pub fn typed<E: HandlerError>(mut self) -> impl Future<Output = Result<T, CallError<E>>> + Unpin {
         let typed = |failure: Failure| match CallError::from_failure(&failure) {
-            own @ CallError::Domain(_) => own,
+            same @ (CallError::Domain(_) | CallError::Terminal { .. }) => same,
             // The other variants would promise that nothing was executed.
             other => CallError::Terminal { code: other.code(), message: failure.message },
         };
