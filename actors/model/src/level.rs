@@ -261,3 +261,5 @@ pub const UNSTARTED_CANCELS: u8 = LEVEL_16;
 pub const IDLE_MARKS: u8 = LEVEL_16;
 /// A flow's journal decides whether it ended as cancelled, and the dead letter of a cancelled flow cannot be redriven.
 pub const RECEIVED_CANCELS: u8 = LEVEL_16;
+/// Results are stored in the order of their expiry, and their packed journals may be larger.
+pub const ORDERED_RESULTS: u8 = LEVEL_16;

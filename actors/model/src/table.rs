@@ -72,6 +72,7 @@
 //! | 46 | [`AwayKeys`] | service, key, position u64 | the mark of a key that is still there, or an invocation that waits for it |
 //! | 4A | [`ImportAliases`] | an id on that source | the id of the same invocation here |
 //! | 4B | [`TransactionLines`] | invocation, or the anchor of a line | its neighbours among the waiting transactions |
+//! | 4C | [`Results`] | expiry u64, invocation | the retained result of a completed invocation |
 
 mod encoding;
 mod fields;
@@ -221,6 +222,13 @@ table! {
     Completions, 0x03, "completions", InvocationId => CompletionRow,
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
     |key, _value| RowOwner::invocation(*key)
+}
+table! {
+    /// Retained results in the order of their expiry. Since [`crate::level::ORDERED_RESULTS`].
+    Results, 0x4C, "results", (Millis, InvocationId) => CompletionRow,
+    |key, out| { out.u64(key.0.0); out.invocation(key.1); },
+    |parts| { Some((Millis(parts.u64()?), parts.invocation()?)) },
+    |key, _value| RowOwner::invocation(key.1)
 }
 table! {
     /// Journal entries, from index 0 (the Input) without gaps.

@@ -48,7 +48,7 @@ impl RowOwner {
             Limits LimitQueues Permits FeedDefinitions FeedChanges FeedSubjects RestoredLogs Erasures ActiveErasures
             AwaitingErasure ErasedRequests UnauditedErasures IndexDefinitions IndexRows IndexCounts LaterParts Prepared
             Claims Duplicates Holds NamedTimers ErasureSpreads TrackedServices ResultKeys TenantWords Subscriptions
-            Sources ScopeRules ImportLinks AwayKeys ImportAliases TransactionLines ActiveBuilds
+            Sources ScopeRules ImportLinks AwayKeys ImportAliases TransactionLines ActiveBuilds Results
         }
     }
 
