@@ -1,5 +1,7 @@
 //! The guide on cancellation.
 
+mod verdict;
+
 use std::collections::BTreeSet;
 use std::error::Error;
 

@@ -37,7 +37,7 @@ pub(super) enum IngressError {
     UnknownService(String),
     #[error("service `{service}` exists, but has no handler `{handler}`")]
     UnknownHandler { service: String, handler: String },
-    #[error("`{service}/{handler}` is not public: only other handlers can call it")]
+    #[error("`{service}/{handler}` is not public: only the program itself can call it")]
     Private { service: String, handler: String },
     #[error("`{0}` is not a workflow")]
     NotAWorkflow(String),
