@@ -77,7 +77,7 @@ impl Checker<'_> {
         self.findings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lists the store whenever any node has saved a snapshot, or the log has lost its marks.
+    /// Lists the store whenever any node has saved a snapshot, or the log of the newest cut is broken.
     async fn track_whole_cut(&self) {
         let mut listed_for = Vec::new();
         let mut had_log = false;
@@ -85,10 +85,7 @@ impl Checker<'_> {
         let mut backoff = StoreBackoff::default();
         loop {
             if marks_checked_at.elapsed() >= MARK_CHECK_INTERVAL {
-                if self.has_lost_marks().await {
-                    tracing::error!(
-                        "the continuous backup has lost its start; remove any rule that expires its objects"
-                    );
+                if self.is_open_range_broken().await {
                     listed_for.clear();
                 }
                 marks_checked_at = Instant::now();
@@ -113,15 +110,21 @@ impl Checker<'_> {
         }
     }
 
-    /// A lifecycle rule removes the mark of the log's start first, and a restore then ignores the whole log.
-    async fn has_lost_marks(&self) -> bool {
+    /// Returns whether the range that this node reports as open has ended. The leader of meta repeats the cut after a
+    /// gap only once it knows that.
+    async fn is_open_range_broken(&self) -> bool {
         let cluster = &self.archive.0.cluster;
         let has_range = cluster.backup().log_ranges.last().is_some_and(|range| range.is_open);
-        match (self.archive.0.repository.get(), cluster.log_name().filter(|_| has_range)) {
-            // The uploads report a store that fails.
-            (Some(repository), Some(founded_at)) => repository.gaps(founded_at).await.is_ok_and(|gaps| gaps.is_empty()),
-            _ => false,
+        let Some(founded_at) = cluster.log_name().filter(|_| has_range) else { return false };
+        let Some(repository) = self.archive.0.repository.get() else { return false };
+        // The uploads report a store that fails.
+        let Ok(gaps) = repository.gaps(founded_at).await else { return false };
+
+        // A lifecycle rule removes the mark of the log's start first, and a restore then ignores the whole log.
+        if gaps.is_empty() {
+            tracing::error!("the continuous backup has lost its start; remove any rule that expires its objects");
         }
+        !self.findings().whole.as_ref().is_some_and(|cut| cut.has_whole_log(&gaps))
     }
 
     async fn list(&self) -> Result<(), SnapshotError> {

@@ -329,6 +329,10 @@ impl Replicas {
         self.cluster.note_applied(id, index);
         let Some(local) = self.open.get_mut(&id) else { return };
         local.commands += commands;
+        // A replay may contain cuts that the stored tables lack. A new cut with such a number would save nothing.
+        if local.partition.last_cut() > self.cut {
+            self.cluster.note_cut(local.partition.last_cut());
+        }
         if local.partition.leading().is_some() {
             self.metrics.entry_proposed(commands);
             if let Some(at) = local.proposed_at.take() {

@@ -43,6 +43,17 @@ fn open_driver_with(
     cluster: Cluster,
     frames: Option<Arc<dyn FrameSender>>,
 ) -> (Driver, Host, DriverHandle) {
+    open_driver_on(registry, MemLog::new(), state, settings, cluster, frames)
+}
+
+fn open_driver_on(
+    registry: &Registry,
+    log: MemLog,
+    state: impl StateStore,
+    settings: DriverSettings,
+    cluster: Cluster,
+    frames: Option<Arc<dyn FrameSender>>,
+) -> (Driver, Host, DriverHandle) {
     let (handle, events) = DriverHandle::new(1024);
     let host_settings = HostSettings { partitions: 1, ..HostSettings::default() };
     let host = Host::start(registry.clone(), handle.clone(), host_settings).unwrap();
@@ -57,7 +68,7 @@ fn open_driver_with(
         deployments: None,
     };
     let mut driver =
-        Driver::open_all(Box::new(MemLog::new()), Arc::new(state), settings, surroundings, registry).unwrap().remove(0);
+        Driver::open_all(Box::new(log), Arc::new(state), settings, surroundings, registry).unwrap().remove(0);
     driver.lead().unwrap();
     (driver, host, handle)
 }
@@ -98,6 +109,32 @@ fn acknowledged_writes_survive_a_crash() {
     let world = Headless::start(log, state, 1 << 20);
     assert_eq!(world.value("a"), 20);
     world.stop().unwrap();
+}
+
+#[test]
+fn cut_only_in_the_log_is_known_after_a_crash() {
+    let registry = Registry::builder().bind::<Counter>().build();
+    let log = MemLog::new();
+    let state = MemState::new();
+    let open = |cluster: &Cluster| {
+        let checkpoint_interval = Duration::from_secs(3600);
+        let settings = DriverSettings { checkpoint_interval, writers: Writers::InPlace, ..settings(1, 1 << 20) };
+        open_driver_on(&registry, log.clone(), state.clone(), settings, cluster.clone(), None)
+    };
+    let (mut driver, host, _) = open(&Cluster::new(FOUNDER));
+    driver.on_peer_input(PeerInput::Cut { number: 7 }).unwrap();
+    // One pass writes the entry, and the next one applies it.
+    driver.pump().unwrap();
+    driver.pump().unwrap();
+    assert_eq!(driver.replicas.partition(PartitionId(0)).last_cut(), 7);
+    host.stop();
+    drop(driver);
+    state.crash(0);
+
+    let cluster = Cluster::new(FOUNDER);
+    let (_driver, host, _) = open(&cluster);
+    assert_eq!(cluster.cut(), 7);
+    host.stop();
 }
 
 #[test]

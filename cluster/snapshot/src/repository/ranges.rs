@@ -31,6 +31,12 @@ impl WholeCut {
         let is_earlier = |gap: &LogGap| gap.until <= self.created_at;
         gaps.iter().any(is_earlier) && gaps.iter().all(|gap| gap.from.0 > 0 || is_earlier(gap))
     }
+
+    /// Returns whether the log with these `gaps` is unbroken from the cut on.
+    #[must_use]
+    pub fn has_whole_log(&self, gaps: &[LogGap]) -> bool {
+        !gaps.is_empty() && gaps.iter().all(|gap| gap.until <= self.created_at)
+    }
 }
 
 impl Repository {
@@ -123,6 +129,15 @@ mod tests {
         assert_eq!(listed(&[(0, 15)]), [(21, None)]);
         assert_eq!(listed(&[(0, 15), (0, 42)]), [(51, None)]);
         assert_eq!(listed(&[(0, 101)]), []);
+    }
+
+    #[test]
+    fn log_with_a_later_gap_or_without_a_start_is_not_whole() {
+        let cut = WholeCut { created_at: Millis(50), ..WholeCut::default() };
+        let start = LogGap::start(Millis(5));
+        assert!(cut.has_whole_log(&[start, LogGap::lost(Millis(20), Millis(50))]));
+        assert!(!cut.has_whole_log(&[start, LogGap::lost(Millis(20), Millis(51))]));
+        assert!(!cut.has_whole_log(&[]));
     }
 
     #[test]
