@@ -37,6 +37,7 @@ mod checker;
 mod due;
 mod keeper;
 mod log;
+mod reuse;
 #[cfg(feature = "testing")]
 mod simulated;
 mod upload;
@@ -51,6 +52,7 @@ use abide_snapshot::{
 };
 use tokio::sync::{Notify, OnceCell, mpsc, oneshot};
 
+use self::reuse::SavedExports;
 use crate::clock;
 use crate::cluster::wire::SavedPartition;
 use crate::cluster::{Cluster, Route, Saved};
@@ -99,6 +101,7 @@ struct ArchiveInner {
     requests: mpsc::Sender<SaveRequest>,
     /// States that the driver captured for cuts and that await upload.
     unsaved: Unsaved,
+    saved_exports: SavedExports,
     repository: OnceCell<Repository>,
     /// Wakes the removal of the old log.
     meta_saved: Notify,
@@ -179,6 +182,7 @@ impl Archive {
             metrics,
             requests,
             unsaved,
+            saved_exports: SavedExports::default(),
             repository: OnceCell::new(),
             meta_saved: Notify::new(),
             options,

@@ -79,8 +79,8 @@ pub use manifest::{Manifest, SnapshotKind, SnapshotMeta};
 pub use part::{PART_FORMAT, Part, PartBuilder, PartDescriptor, PartReader, PartSequence, PartSizes};
 pub use pointer::{ClusterDescriptor, REPOSITORY_FORMAT};
 pub use repository::{
-    Collected, Created, CutIndex, ERASURE_SPREAD_MS, ErasureBatch, Heartbeat, LATEST, LOG_SEARCH_DEPTH, LOG_SKEW_MS,
-    Latest, Listed, LogEnd, LogGap, LogRange, PointerMove, REUSE_AGE, Repository, SegmentName, Skipped,
+    BaseSnapshot, Collected, Created, CutIndex, ERASURE_SPREAD_MS, ErasureBatch, Heartbeat, LATEST, LOG_SEARCH_DEPTH,
+    LOG_SKEW_MS, Latest, Listed, LogEnd, LogGap, LogRange, PointerMove, REUSE_AGE, Repository, SegmentName, Skipped,
     SnapshotRetention, Timeline, Verified, WholeCut,
 };
 pub use segment::{LogRun, SavedEntry, Segment};

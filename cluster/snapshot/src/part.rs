@@ -157,7 +157,12 @@ impl PartBuilder {
         self.close()
     }
 
-    fn close(&mut self) -> Result<Option<Part>, PartError> {
+    /// Returns whether the next row begins a part, whatever its size.
+    pub(crate) fn is_at_boundary(&self) -> bool {
+        self.rows == 0 || self.at_end
+    }
+
+    pub(crate) fn close(&mut self) -> Result<Option<Part>, PartError> {
         if self.rows == 0 {
             return Ok(None);
         }

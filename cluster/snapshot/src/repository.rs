@@ -46,10 +46,11 @@ mod log;
 mod marks;
 mod ranges;
 mod read;
+mod split;
 mod timeline;
 
 pub use collect::{Collected, SnapshotRetention};
-pub use create::{Created, PointerMove, REUSE_AGE};
+pub use create::{BaseSnapshot, Created, PointerMove, REUSE_AGE};
 pub use cuts::{CutIndex, LATEST, WholeCut};
 pub use erasures::{ERASURE_SPREAD_MS, ErasureBatch};
 pub use heartbeat::Heartbeat;

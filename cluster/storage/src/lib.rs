@@ -58,8 +58,8 @@ pub use log::{
 };
 pub use memory::{CommitOutcome, MemLog, MemState};
 pub use overlay::{
-    Checkpoint, Export, ExportedRows, IndexSnapshot, Overlay, SLOT_OVERHEAD_BYTES, SWEEP_ROWS, Sweep, TableSnapshot,
-    drop_rows, generations, load_rows, paged_rows,
+    Checkpoint, Export, ExportId, ExportedRows, IndexSnapshot, Overlay, SLOT_OVERHEAD_BYTES, SWEEP_ROWS, Sweep,
+    TableSnapshot, WrittenKeys, drop_rows, generations, load_rows, paged_rows,
 };
 pub use starts::{DISTINCT_STARTS, next_start};
 pub use state::{StateSnapshot, StateStore, StateWrite};

@@ -17,6 +17,7 @@ mod indexes;
 mod layer;
 mod recent;
 mod tables;
+mod written;
 
 use std::mem;
 use std::ops::{Bound, ControlFlow};
@@ -28,7 +29,8 @@ use abide_model::view::{RawView, ReadError, RowKey, View as _, Write, WriteOp};
 use bytes::Bytes;
 
 use crate::{StateStore, StateWrite, StorageError};
-pub use export::{Export, ExportedRows, paged_rows};
+use export::WritesSince;
+pub use export::{Export, ExportId, ExportedRows, paged_rows};
 use gaps::GapTracker;
 pub use generation::{SWEEP_ROWS, Sweep, drop_rows, generations, load_rows};
 use generation::{join, prefix};
@@ -37,6 +39,7 @@ pub use layer::SLOT_OVERHEAD_BYTES;
 use layer::{LAYERS, Layer, MergedLayers};
 use recent::RecentInvocations;
 pub use tables::TableSnapshot;
+pub use written::WrittenKeys;
 
 /// Write-back overlay of one partition.
 ///
@@ -53,6 +56,8 @@ pub struct Overlay {
     gaps: Arc<Mutex<GapTracker>>,
     /// Whether a scan found no prepared turn, and none was written since.
     has_no_prepared_turns: AtomicBool,
+    /// The keys that have left the active map since the last export. `None` before the first one.
+    since_export: Option<WritesSince>,
 }
 
 impl Overlay {
@@ -76,6 +81,7 @@ impl Overlay {
             base,
             gaps: Arc::default(),
             has_no_prepared_turns: AtomicBool::new(false),
+            since_export: None,
         }
     }
 
@@ -108,11 +114,25 @@ impl Overlay {
             if self.sealed.is_some() {
                 return Ok(None);
             }
-            self.sealed = Some(Arc::new(mem::take(&mut self.active)));
+            self.sealed = Some(self.take_active());
         }
         // The frozen layer shadows the store, so it does not matter whether it is already written.
         let layers = [self.sealed.clone(), self.frozen.clone(), None];
-        Ok(Some(Export { prefix: self.prefix, layers, base: self.base.snapshot()? }))
+        let base = self.base.snapshot()?;
+        let id = ExportId::new();
+        let next = WritesSince { export: id.clone(), keys: WrittenKeys::default() };
+        let since_previous = self.since_export.replace(next);
+        Ok(Some(Export { prefix: self.prefix, layers, base, id, since_previous }))
+    }
+
+    /// Empties the active map. Each write passes here before an export or the store has it.
+    fn take_active(&mut self) -> Arc<Layer> {
+        if let Some(since_export) = &mut self.since_export {
+            for key in self.active.slots.keys() {
+                since_export.keys.insert(key);
+            }
+        }
+        Arc::new(mem::take(&mut self.active))
     }
 
     /// Applies the writes of a command, in order.
@@ -196,7 +216,7 @@ impl Overlay {
         let layer = match self.sealed.take() {
             Some(sealed) => sealed,
             None if self.active.slots.is_empty() => return None,
-            None => Arc::new(mem::take(&mut self.active)),
+            None => self.take_active(),
         };
         self.frozen = Some(Arc::clone(&layer));
         Some(Checkpoint { prefix: self.prefix, layer })

@@ -1,6 +1,6 @@
 //! Uploads captured states to the store, one at a time, and the records of the erasures in them.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::id::PartitionId;
@@ -9,7 +9,6 @@ use abide_snapshot::{
     Created, CutIndex, ErasureBatch, PointerMove, Repository, SnapshotError, SnapshotKind, SnapshotMeta,
     SnapshotRetention,
 };
-use abide_storage::paged_rows;
 use tokio::time::Instant;
 
 use super::Archive;
@@ -19,7 +18,6 @@ use crate::cluster::wire::SavedPartition;
 use crate::driver::FinishedExport;
 use crate::random;
 
-const PAGE_BYTES: usize = 1 << 20;
 /// Least time from a part's mark to its removal. It far exceeds the duration of an upload and
 /// [`abide_snapshot::REUSE_AGE`].
 const GRACE: Duration = Duration::from_hours(24);
@@ -111,16 +109,13 @@ impl Archive {
         }
         self.upload_erasures().await?;
         let partition = exported.partition;
-        let meta = self.meta(exported);
-        let state = Arc::clone(exported);
-        let rows =
-            paged_rows(move |after| state.rows.lock().unwrap_or_else(PoisonError::into_inner).page(after, PAGE_BYTES));
-        let created = repository.create(meta, rows).await?;
+        let created = self.0.saved_exports.save(repository, self.meta(exported), exported).await?;
         let meta = &created.manifest.meta;
         let bytes = created.manifest.stored_bytes();
         self.0.cluster.note_saved(partition, Saved { index: meta.index, created_at: meta.created_at, bytes });
         self.0.metrics.made(started.elapsed(), &created);
-        tracing::info!(snapshot = %created.id, bytes, uploaded = created.uploaded_bytes, "snapshot saved");
+        let Created { id, uploaded_bytes, skipped_parts, .. } = &created;
+        tracing::info!(snapshot = %id, bytes, uploaded = uploaded_bytes, skipped_parts, "snapshot saved");
         Ok(created)
     }
 

@@ -8,10 +8,11 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 
-use super::{PARTS_HELD_MAX, Repository, marks::MarkedParts};
+use super::split::{PartSplitter, RowSource, Rows, SplitPart, UnchangedPart};
+use super::{PARTS_HELD_MAX, REQUESTS_MAX, Repository, marks::MarkedParts};
 use crate::{
-    Manifest, Part, PartBuilder, PartDescriptor, PartHash, PartSizes, SnapshotError, SnapshotId, SnapshotMeta,
-    StoreError, limits::PARTS_MAX, pointer::Pointer,
+    Manifest, PartDescriptor, PartHash, PartSizes, SnapshotError, SnapshotId, SnapshotMeta, StoreError,
+    pointer::Pointer,
 };
 
 /// Maximum age at which an unreferenced part is reused. The grace of [`collect`](Repository::collect) must exceed this
@@ -33,8 +34,20 @@ pub struct Created {
     pub uploaded_parts: u64,
     pub uploaded_bytes: u64,
     pub reused_parts: u64,
+    /// The reused parts whose rows were not read.
+    pub skipped_parts: u64,
     pub pointer: PointerMove,
 }
+
+/// An earlier snapshot of the same partition, and the changes since then.
+pub struct BaseSnapshot {
+    pub id: SnapshotId,
+    /// Must return `true` if any row from the first key up to the second differs from the snapshot, also by its
+    /// absence. `None` is the end of the key space.
+    pub may_differ: Box<KeyRangeTest>,
+}
+
+type KeyRangeTest = dyn Fn(&[u8], Option<&[u8]>) -> bool + Send + Sync;
 
 /// Whether a snapshot became the newest one of its partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,7 +85,26 @@ impl Repository {
         I: Iterator<Item = Result<(Bytes, Bytes), E>> + Send + 'static,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        self.write_snapshot(meta, rows, sizes, &[]).await
+        self.write_snapshot(meta, read_once(rows), sizes, None, &[]).await
+    }
+
+    /// Like [`create`](Self::create), but takes the unchanged parts of `base` without reading their rows. `rows_from`
+    /// returns the rows from a key on, including that key.
+    ///
+    /// It reads all rows unless `base` is the partition's newest snapshot. It also reads those of a part that is marked,
+    /// missing or known to be damaged.
+    pub async fn create_since<I, E>(
+        &self,
+        meta: SnapshotMeta,
+        mut rows_from: impl FnMut(Bytes) -> I + Send + 'static,
+        sizes: PartSizes,
+        base: Option<BaseSnapshot>,
+    ) -> Result<Created, SnapshotError>
+    where
+        I: Iterator<Item = Result<(Bytes, Bytes), E>> + Send + 'static,
+        E: Into<Box<dyn Error + Send + Sync>>,
+    {
+        self.write_snapshot(meta, Box::new(move |key| boxed(rows_from(key))), sizes, base, &[]).await
     }
 
     /// Like [`create`](Self::create), but the snapshots in `replaced` do not count as newer, whatever their index.
@@ -89,24 +121,21 @@ impl Repository {
         I: Iterator<Item = Result<(Bytes, Bytes), E>> + Send + 'static,
         E: Into<Box<dyn Error + Send + Sync>>,
     {
-        let created = self.write_snapshot(meta, rows, PartSizes::default(), replaced).await?;
+        let created = self.write_snapshot(meta, read_once(rows), PartSizes::default(), None, replaced).await?;
         for id in replaced.iter().filter(|id| **id != created.id) {
             self.store.delete(&self.manifest_key(*id)).await?;
         }
         Ok(created)
     }
 
-    async fn write_snapshot<I, E>(
+    async fn write_snapshot(
         &self,
         meta: SnapshotMeta,
-        rows: I,
+        source: RowSource,
         sizes: PartSizes,
+        base: Option<BaseSnapshot>,
         replaced: &[SnapshotId],
-    ) -> Result<Created, SnapshotError>
-    where
-        I: Iterator<Item = Result<(Bytes, Bytes), E>> + Send + 'static,
-        E: Into<Box<dyn Error + Send + Sync>>,
-    {
+    ) -> Result<Created, SnapshotError> {
         let mut manifest = Manifest {
             cluster_id: self.cluster.cluster_id.clone(),
             partitions: self.cluster.partitions,
@@ -115,13 +144,13 @@ impl Repository {
         };
         manifest.check_new()?;
         let known = self.known_parts(&manifest, replaced).await?;
-        let is_meta = manifest.meta.partition == PartitionId::META;
-        let rows = rows.map(move |row| -> io::Result<_> {
-            let (key, value) = row.map_err(io::Error::other)?;
-            let value = if is_meta { without_session_key(&key, value).map_err(io::Error::other)? } else { value };
-            Ok((key, value))
-        });
-        let upload = self.upload(&manifest, rows, sizes, &known).await?;
+        let partition = manifest.meta.partition;
+        let source = if partition == PartitionId::META { without_session_keys(source) } else { source };
+        let unchanged = match base {
+            Some(base) => self.unchanged_parts(partition, &base, &known).await?,
+            None => Vec::new(),
+        };
+        let upload = self.upload(partition, PartSplitter::new(source, sizes, unchanged), &known).await?;
         manifest.parts = upload.parts;
         let (stored, checksum) = manifest.encode_checked()?;
         let id = manifest.id_with(&checksum);
@@ -145,6 +174,7 @@ impl Repository {
             uploaded_parts: upload.uploaded_parts,
             uploaded_bytes: upload.uploaded_bytes,
             reused_parts: upload.reused_parts,
+            skipped_parts: upload.skipped_parts,
             pointer,
         })
     }
@@ -153,7 +183,8 @@ impl Repository {
     async fn known_parts(&self, new: &Manifest, replaced: &[SnapshotId]) -> Result<ReusableParts, SnapshotError> {
         let partition = new.meta.partition;
         let marked = self.list_marks(partition).await?;
-        let mut known = ReusableParts { hashes: Vec::new(), young_since_ms: 0, marked };
+        let mut known =
+            ReusableParts { newest: None, parts: Vec::new(), hashes: Vec::new(), young_since_ms: 0, marked };
         let age = u64::try_from(REUSE_AGE.as_millis()).expect("REUSE_AGE fits a u64");
         known.young_since_ms = new.meta.created_at.0.saturating_sub(age);
         let newest = match self.pointer(partition).await? {
@@ -165,7 +196,11 @@ impl Repository {
             return Err(SnapshotError::Superseded { index: new.meta.index, newest });
         }
         match self.manifest(newest).await {
-            Ok(manifest) => known.hashes = manifest.parts.into_iter().map(|part| part.hash).collect(),
+            Ok(manifest) => {
+                known.newest = Some(newest);
+                known.hashes = manifest.parts.iter().map(|part| part.hash).collect();
+                known.parts = manifest.parts;
+            }
             Err(error) if error.is_about_snapshot() => {
                 tracing::warn!(snapshot = %newest, %error, "cannot read the newest snapshot; uploading a full one");
             }
@@ -175,22 +210,51 @@ impl Repository {
         Ok(known)
     }
 
+    /// Returns the parts of `base` that the new snapshot can name without their rows, in key order.
+    async fn unchanged_parts(
+        &self,
+        partition: PartitionId,
+        base: &BaseSnapshot,
+        known: &ReusableParts,
+    ) -> Result<Vec<UnchangedPart>, SnapshotError> {
+        // A collector may be about to mark the parts of any other snapshot.
+        if known.newest != Some(base.id) {
+            return Ok(Vec::new());
+        }
+        let mut candidates = Vec::new();
+        for (position, part) in known.parts.iter().enumerate() {
+            let until = known.parts.get(position + 1).map(|next| next.first_key.clone());
+            let is_usable = !known.marked.contains_key(&part.hash) && !self.damaged.contains(partition, part.hash);
+            if is_usable && !(base.may_differ)(&part.first_key, until.as_deref()) {
+                candidates.push(UnchangedPart { descriptor: part.clone(), until });
+            }
+        }
+
+        let checks = stream::iter(candidates).map(|part| async move {
+            match self.check_part_size(partition, &part.descriptor).await {
+                Ok(_) => Ok(Some(part)),
+                Err(error) if error.is_about_snapshot() => Ok(None),
+                Err(error) => Err(error),
+            }
+        });
+        let stored: Vec<_> = checks.buffered(REQUESTS_MAX).try_collect().await?;
+        Ok(stored.into_iter().flatten().collect())
+    }
+
     /// Sends the parts that the store does not have.
     async fn upload(
         &self,
-        manifest: &Manifest,
-        rows: impl Iterator<Item = io::Result<(Bytes, Bytes)>> + Send + 'static,
-        sizes: PartSizes,
+        partition: PartitionId,
+        parts: PartSplitter,
         known: &ReusableParts,
     ) -> Result<UploadTotals, SnapshotError> {
-        let parts = PartSplitter::new(rows, sizes);
         if self.on_calling_thread {
-            return self.send(manifest.meta.partition, stream::iter(parts), known).await;
+            return self.send(partition, stream::iter(parts), known).await;
         }
         let (sender, receiver) = mpsc::channel(PARTS_QUEUED_MAX);
         let builder = tokio::task::spawn_blocking(move || send_parts(parts, &sender));
         let parts = stream::unfold(receiver, |mut receiver| async { Some((receiver.recv().await?, receiver)) });
-        let upload = self.send(manifest.meta.partition, parts, known).await;
+        let upload = self.send(partition, parts, known).await;
         // The receiver is gone by now, so the builder ends at its next part if it has not already.
         builder.await.map_err(|error| SnapshotError::Interrupted { reason: error.to_string() })?;
         upload
@@ -199,12 +263,20 @@ impl Repository {
     async fn send(
         &self,
         partition: PartitionId,
-        parts: impl Stream<Item = Result<Part, SnapshotError>>,
+        parts: impl Stream<Item = Result<SplitPart, SnapshotError>>,
         known: &ReusableParts,
     ) -> Result<UploadTotals, SnapshotError> {
         let upload = Mutex::new(UploadTotals::default());
         let sent = parts.map(|part| async {
-            let part = part?.renamed_while(|hash| known.marked.contains_key(&hash));
+            let part = match part? {
+                SplitPart::Read(part) => part.renamed_while(|hash| known.marked.contains_key(&hash)),
+                SplitPart::Skipped(descriptor) => {
+                    let mut upload = upload.lock().expect("the lock is not poisoned");
+                    upload.reused_parts += 1;
+                    upload.skipped_parts += 1;
+                    return Ok(descriptor);
+                }
+            };
             let is_there = match self.check_part_size(partition, &part.descriptor).await {
                 Ok(_) if self.damaged.contains(partition, part.descriptor.hash) => false,
                 Ok(modified_ms) => known.has(part.descriptor.hash) || modified_ms >= known.young_since_ms,
@@ -280,7 +352,11 @@ impl Repository {
 
 /// The stored parts that are safe to reuse.
 struct ReusableParts {
-    /// Those of the newest snapshot, sorted.
+    /// The newest snapshot, if its manifest is readable.
+    newest: Option<SnapshotId>,
+    /// Its parts, in key order.
+    parts: Vec<PartDescriptor>,
+    /// Their names, sorted.
     hashes: Vec<PartHash>,
     young_since_ms: u64,
     /// The names that a collector may delete at any time.
@@ -299,53 +375,39 @@ struct UploadTotals {
     uploaded_parts: u64,
     uploaded_bytes: u64,
     reused_parts: u64,
+    skipped_parts: u64,
 }
 
-/// Splits rows into parts. Stops after the first error.
-struct PartSplitter<I> {
-    rows: I,
-    /// `None` after the last row or an error.
-    builder: Option<PartBuilder>,
-    count: usize,
+fn boxed<I, E>(rows: I) -> Rows
+where
+    I: Iterator<Item = Result<(Bytes, Bytes), E>> + Send + 'static,
+    E: Into<Box<dyn Error + Send + Sync>>,
+{
+    Box::new(rows.map(|row| row.map_err(io::Error::other)))
 }
 
-impl<I: Iterator<Item = io::Result<(Bytes, Bytes)>>> PartSplitter<I> {
-    fn new(rows: I, sizes: PartSizes) -> Self {
-        Self { rows, builder: Some(PartBuilder::with_sizes(sizes)), count: 0 }
-    }
-
-    /// Returns the next part, and stores the builder if rows may remain.
-    fn cut(&mut self, mut builder: PartBuilder) -> Result<Option<Part>, SnapshotError> {
-        for row in &mut self.rows {
-            let (key, value) = row.map_err(|error| SnapshotError::Rows { reason: error.to_string() })?;
-            let Some(part) = builder.push(key, &value)? else { continue };
-            self.count += 1;
-            if self.count >= PARTS_MAX {
-                let found = self.count as u64 + 1;
-                let max = PARTS_MAX as u64;
-                return Err(SnapshotError::LimitExceeded { what: "parts", found, max });
-            }
-            self.builder = Some(builder);
-            return Ok(Some(part));
-        }
-        Ok(builder.finish()?)
-    }
+/// Returns the source for a snapshot without a base.
+fn read_once<I, E>(rows: I) -> RowSource
+where
+    I: Iterator<Item = Result<(Bytes, Bytes), E>> + Send + 'static,
+    E: Into<Box<dyn Error + Send + Sync>>,
+{
+    let mut rows = Some(boxed(rows));
+    Box::new(move |_| rows.take().expect("only a snapshot with a base seeks"))
 }
 
-impl<I: Iterator<Item = io::Result<(Bytes, Bytes)>>> Iterator for PartSplitter<I> {
-    type Item = Result<Part, SnapshotError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let builder = self.builder.take()?;
-        self.cut(builder).transpose()
-    }
+fn without_session_keys(mut source: RowSource) -> RowSource {
+    Box::new(move |from| {
+        Box::new(source(from).map(|row| {
+            let (key, value) = row?;
+            let value = without_session_key(&key, value).map_err(io::Error::other)?;
+            Ok((key, value))
+        }))
+    })
 }
 
 /// Sends parts until they run out or the receiver is dropped.
-fn send_parts(
-    parts: impl Iterator<Item = Result<Part, SnapshotError>>,
-    sender: &mpsc::Sender<Result<Part, SnapshotError>>,
-) {
+fn send_parts(parts: PartSplitter, sender: &mpsc::Sender<Result<SplitPart, SnapshotError>>) {
     for part in parts {
         if sender.blocking_send(part).is_err() {
             return;
