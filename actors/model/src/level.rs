@@ -259,6 +259,8 @@ pub const LAST_FAILURES: u8 = LEVEL_16;
 pub const UNSTARTED_CANCELS: u8 = LEVEL_16;
 /// A flow's row shows that it only waits, so the loss of its leader reports no step.
 pub const IDLE_MARKS: u8 = LEVEL_16;
+/// A continuous backup postpones its cuts. Older nodes would report them as overdue.
+pub const POSTPONED_CUTS: u8 = LEVEL_16;
 /// A flow's journal decides whether it ended as cancelled, and the dead letter of a cancelled flow cannot be redriven.
 pub const RECEIVED_CANCELS: u8 = LEVEL_16;
 /// Results are stored in the order of their expiry, and their packed journals may be larger.

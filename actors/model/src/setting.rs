@@ -33,7 +33,7 @@ pub const SNAPSHOT_INTERVAL: Setting = Setting {
     name: "snapshot_interval",
     default: "600000",
     kind: Kind::Number { min: 0, max: MONTH_MS },
-    what: "ms between two snapshots of a partition; 0 takes none by time",
+    what: "ms between two snapshots of a partition; 0 takes none by time; if unset, a continuous backup may wait longer",
 };
 
 pub const SNAPSHOT_KEEP: Setting = Setting {

@@ -13,7 +13,8 @@
 //!
 //! [`abide_snapshot`] splits the ordered rows of a state into parts of 1 to 8 MB. The boundaries depend on the rows, so
 //! a change creates new parts only near the changed rows. Parts are named by content and manifests by checksum. Every
-//! object names its cluster and partition. The `repository` module of that crate describes the layout.
+//! object names its cluster and partition. The `repository` module of that crate describes the layout. The `reuse`
+//! module avoids reading the rows of unchanged parts.
 //!
 //! A snapshot exists once its manifest is stored. The uploader then checks all objects of the snapshot and moves the
 //! partition's pointer with a conditional write. The pointer never moves to a lower index.
@@ -23,6 +24,7 @@
 //!
 //! With a window, the `log` module also uploads the committed entries. Replicas keep a bounded number of entries for it.
 //! Otherwise trimming does not depend on the store, because every follower can get a verified copy of the tables.
+//! While that log is small, `postponed` lets the next cut wait.
 //!
 //! # Restoring
 //!
@@ -37,6 +39,7 @@ mod checker;
 mod due;
 mod keeper;
 mod log;
+mod postponed;
 mod reuse;
 #[cfg(feature = "testing")]
 mod simulated;
@@ -44,6 +47,7 @@ mod upload;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
@@ -105,6 +109,8 @@ struct ArchiveInner {
     repository: OnceCell<Repository>,
     /// Wakes the removal of the old log.
     meta_saved: Notify,
+    /// The time at which this process last recorded a gap or the start of the log, in ms since the Unix epoch.
+    last_gap_at: AtomicU64,
     options: ArchiveOptions,
 }
 
@@ -185,6 +191,7 @@ impl Archive {
             saved_exports: SavedExports::default(),
             repository: OnceCell::new(),
             meta_saved: Notify::new(),
+            last_gap_at: AtomicU64::new(0),
             options,
         };
         (Self(Arc::new(inner)), SaveRequests(receiver))
@@ -226,6 +233,14 @@ impl Archive {
     /// Returns the groups that this node leads.
     fn led(&self) -> Vec<PartitionId> {
         self.groups().filter(|id| self.0.cluster.route(*id) == Route::Here).collect()
+    }
+
+    fn last_gap_at(&self) -> Millis {
+        Millis(self.0.last_gap_at.load(Ordering::Relaxed))
+    }
+
+    fn note_gap(&self) {
+        self.0.last_gap_at.store(clock::wall().0, Ordering::Relaxed);
     }
 
     /// Begins a cut on all nodes. If the driver's queue is full, the cut soon becomes due again.

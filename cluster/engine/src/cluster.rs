@@ -40,7 +40,7 @@ pub(crate) use self::watched::ObjectSignal;
 use self::watched::WatchedObjects;
 use crate::changes::{Changes, Watcher};
 use addresses::AddressBook;
-pub use backup_log::LogBackupSettings;
+pub use backup_log::{LogBackupSettings, snapshot_interval};
 pub use connect::{roster, until_known};
 pub use gauges::observe_cluster;
 pub(crate) use links::poorly_linked;

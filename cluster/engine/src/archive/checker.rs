@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use abide_macros::boxed;
 use abide_model::id::{Millis, PartitionId};
-use abide_model::setting::SNAPSHOT_INTERVAL;
 use abide_snapshot::{LogRange, SnapshotError, SnapshotId, WholeCut};
 use tokio::time::{Instant, sleep};
 
@@ -181,7 +180,7 @@ impl Checker<'_> {
         let whole = self.findings().whole.as_ref().and_then(|cut| Some((cut.number, *cut.snapshots.get(&partition)?)));
         let subject = (saved, whole.map(|(number, _)| number));
         let now = clock::wall();
-        let period_ms = check_period_ms(cluster.wanted().number(&SNAPSHOT_INTERVAL));
+        let period_ms = check_period_ms(Millis::of(cluster.snapshot_interval()));
         let is_due = match state.failed_on {
             Some(failed_on) => failed_on != subject,
             None => state.passed_at.is_none_or(|at| now.0.abs_diff(at.0) >= period_ms),

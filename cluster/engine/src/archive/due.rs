@@ -1,4 +1,4 @@
-//! Decides when the next cut is due.
+//! Decides when the next cut is due. A continuous backup may still postpone it.
 
 use std::time::Duration;
 

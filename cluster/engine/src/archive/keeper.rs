@@ -167,7 +167,7 @@ impl Archive {
         let is_open = !self.0.cluster.wanted().access.required;
         let has_closed = std::mem::replace(&mut keeper.was_open, is_open) && !is_open;
         let saves_closing = has_closed && led.contains(&PartitionId::META) && !self.0.cluster.cut_interval().is_zero();
-        if saves_closing || led.iter().any(is_due) {
+        if saves_closing || (led.iter().any(is_due) && !self.postpones_cut()) {
             self.begin_cut(cut + 1);
         }
     }

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::Archive;
 use crate::clock;
 use crate::cluster::Route;
-use crate::cluster::wire::LogMark;
+use crate::cluster::wire::{CutUploads, LogMark};
 use crate::driver::{LogPage, Query};
 use crate::random;
 use crate::shutdown::Stop;
@@ -217,6 +217,8 @@ impl LogUploader<'_> {
         let Some(segment) = &self.unsent else { return Ok(()) };
         let bytes = repository.put_segment(segment, clock::wall(), random::u64()).await?;
         self.archive.0.metrics.log_uploaded(bytes);
+        let cut = self.archive.0.cluster.cut();
+        self.archive.0.cluster.note_uploads(CutUploads { cut, log_bytes: bytes, ..CutUploads::default() });
         self.archive.0.cluster.note_log_marks(&marks(segment, mark));
         self.unsent = None;
         Ok(())
@@ -320,6 +322,7 @@ impl LogUploader<'_> {
     /// Records that the log begins now, or begins again, and gives it a cut to start from.
     async fn record_gaps(&self, repository: &Repository, round: &Round) -> Result<(), SnapshotError> {
         let founded_at = round.segment.founded_at;
+        self.archive.note_gap();
         if round.starts_log {
             repository.put_gap(founded_at, LogGap::start(clock::wall())).await?;
         }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::Archive;
 use crate::clock;
 use crate::cluster::Saved;
-use crate::cluster::wire::SavedPartition;
+use crate::cluster::wire::{CutUploads, SavedPartition};
 use crate::driver::FinishedExport;
 use crate::random;
 
@@ -113,6 +113,8 @@ impl Archive {
         let meta = &created.manifest.meta;
         let bytes = created.manifest.stored_bytes();
         self.0.cluster.note_saved(partition, Saved { index: meta.index, created_at: meta.created_at, bytes });
+        let uploads = CutUploads { cut: meta.cut, snapshots: 1, snapshot_bytes: created.uploaded_bytes, log_bytes: 0 };
+        self.0.cluster.note_uploads(uploads);
         self.0.metrics.made(started.elapsed(), &created);
         let Created { id, uploaded_bytes, skipped_parts, .. } = &created;
         tracing::info!(snapshot = %id, bytes, uploaded = uploaded_bytes, skipped_parts, "snapshot saved");

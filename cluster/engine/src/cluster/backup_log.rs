@@ -6,18 +6,40 @@ use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
 use abide_model::level;
-use abide_model::setting::{SNAPSHOT_INTERVAL, SNAPSHOT_WINDOW};
+use abide_model::setting::{SNAPSHOT_INTERVAL, SNAPSHOT_KEEP, SNAPSHOT_WINDOW};
+use abide_placement::Wanted;
 use abide_storage::StorageError;
 use tokio::time::Instant;
 
 use super::Cluster;
 use super::unsaved_erasures::UnsavedErasures;
-use super::wire::{BackupStatus, LogMark};
+use super::wire::{BackupStatus, CutUploads, LogMark};
 
 /// Cuts per window, at least. They bound the replay of a restore.
 const CUTS_PER_WINDOW: u32 = 24;
 /// A short window makes cuts at most this frequent.
 const CUT_INTERVAL_MIN: Duration = Duration::from_secs(60);
+/// A long window postpones a cut at most this long. Retention and erasures advance only with the cuts.
+const POSTPONEMENT_MAX: Duration = Duration::from_hours(4);
+
+/// Returns the longest time between two cuts of a healthy cluster with this `window`; zero if `snapshot_interval` is.
+/// Alerts and checks count in these intervals.
+#[must_use]
+pub fn snapshot_interval(wanted: &Wanted, window: Duration) -> Duration {
+    let interval = Duration::from_millis(wanted.number(&SNAPSHOT_INTERVAL));
+    interval.max(postponement(wanted, window).unwrap_or_default())
+}
+
+/// Returns the age up to which the log may stand in for the next cut, if it may.
+fn postponement(wanted: &Wanted, window: Duration) -> Option<Duration> {
+    // Many kept snapshots would hold erased data for weeks if they were hours apart.
+    let keeps_few = wanted.number(&SNAPSHOT_KEEP) <= SNAPSHOT_KEEP.number(None);
+    let is_allowed = !window.is_zero()
+        && keeps_few
+        && !wanted.settings.contains_key(SNAPSHOT_INTERVAL.name)
+        && wanted.cluster.features >= level::POSTPONED_CUTS.into();
+    is_allowed.then(|| (window / CUTS_PER_WINDOW).clamp(CUT_INTERVAL_MIN, POSTPONEMENT_MAX))
+}
 
 /// The settings of a node that saves backups.
 #[derive(Clone, Debug, Default)]
@@ -84,7 +106,23 @@ impl Cluster {
         self.0.log_backup.get().is_some_and(|backup| backup.settings.has_key) && !self.backup_window().is_zero()
     }
 
-    /// Returns the time between two cuts; zero if none are taken by time.
+    /// Returns the age up to which this node may postpone the next cut, if it may.
+    pub(crate) fn cut_postponement(&self) -> Option<Duration> {
+        let window = self.backup_window();
+        postponement(&self.wanted(), window).filter(|_| self.uploads_log())
+    }
+
+    /// See [`snapshot_interval`].
+    pub(crate) fn snapshot_interval(&self) -> Duration {
+        let window = self.backup_window();
+        snapshot_interval(&self.wanted(), window)
+    }
+
+    pub(crate) fn note_uploads(&self, uploads: CutUploads) {
+        self.backup().cut_uploads.get_or_insert_default().add(uploads);
+    }
+
+    /// Returns the time after which a cut is due unless it is postponed; zero if none are taken by time.
     pub(crate) fn cut_interval(&self) -> Duration {
         let interval = Duration::from_millis(self.wanted().number(&SNAPSHOT_INTERVAL));
         let window = self.backup_window();
@@ -127,9 +165,23 @@ impl Cluster {
 mod tests {
     use abide_model::id::NodeId;
     use abide_model::table::NodeRow;
-    use abide_placement::Wanted;
 
     use super::*;
+
+    #[test]
+    fn snapshot_interval_with_a_window_and_no_setting_follows_the_window() {
+        let mut wanted = Wanted::default();
+        let minutes = |wanted: &Wanted, hours| snapshot_interval(wanted, Duration::from_hours(hours)).as_secs() / 60;
+        wanted.cluster.features = u32::from(level::POSTPONED_CUTS) - 1;
+        assert_eq!(minutes(&wanted, 24), 10, "older nodes expect the setting");
+        wanted.cluster.features += 1;
+        assert_eq!([0, 1, 24, 168].map(|hours| minutes(&wanted, hours)), [10, 10, 60, 240]);
+
+        for (name, value) in [(SNAPSHOT_INTERVAL.name, SNAPSHOT_INTERVAL.default), (SNAPSHOT_KEEP.name, "4")] {
+            wanted.settings = [(name.to_owned(), value.to_owned())].into();
+            assert_eq!(postponement(&wanted, Duration::from_hours(24)), None, "{name}");
+        }
+    }
 
     #[test]
     fn backup_status_of_joining_node_waits_for_its_row() {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use abide_model::id::PartitionId;
-use abide_model::setting::SNAPSHOT_INTERVAL;
 use abide_model::table::NodeState;
 use metrics::gauge;
 use tokio::time::Instant;
@@ -17,7 +16,7 @@ pub fn observe_cluster(cluster: &Cluster, partitions: u32, is_ready: bool) {
     let now = Instant::now();
     gauge!("abide_ready").set(u8::from(is_ready));
     gauge!("abide_disk_size_bytes").set(cluster.space().total as f64);
-    gauge!("abide_snapshot_interval_seconds").set(Duration::from_millis(wanted.number(&SNAPSHOT_INTERVAL)));
+    gauge!("abide_snapshot_interval_seconds").set(cluster.snapshot_interval());
     gauge!("abide_node_info", "member" => cluster.node().to_string()).set(1.0);
     gauge!("abide_node_unreachable", "member" => cluster.node().to_string()).set(0.0);
     gauge!("abide_node_round_trip_seconds", "member" => cluster.node().to_string()).set(0.0);

@@ -155,7 +155,7 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_backup_restorable_seconds", Gauge, &[], "seconds", "Age of the oldest moment from which the continuous backup is unbroken. It grows to the window, and restarts after a gap."),
     doc("abide_backup_uploaded_bytes_total", Counter, &[], "bytes", "Segments of the log that this node has uploaded."),
     doc("abide_backup_gaps_total", Counter, &[], "gaps", "Times that this node had trimmed entries before their upload. Alarm: any increase."),
-    doc("abide_snapshot_interval_seconds", Gauge, &[], "seconds", "The cluster setting `snapshot_interval`; 0 if periodic snapshots are off."),
+    doc("abide_snapshot_interval_seconds", Gauge, &[], "seconds", "The cluster setting `snapshot_interval`, or the longer time by which a continuous backup may postpone a cut; 0 if periodic snapshots are off."),
     doc("abide_snapshot_age_seconds", Gauge, PARTITION, "seconds", "Age of the newest snapshot of a partition, or how long this node has waited for the first one. Every node reports every partition once any node saves. Alarm: more than three intervals, or absent."),
     doc("abide_snapshot_cut_age_seconds", Gauge, &[], "seconds", "Age of the newest cut that the store has for every partition, which is the work that a restore without a continuous backup would lose. Alarm: more than three intervals."),
     doc("abide_snapshot_check_age_seconds", Gauge, PARTITION, "seconds", "Time since the snapshot of a partition was last read back in full without damage; 0 if this node does not lead it. Alarm: more than 72 intervals or two days."),

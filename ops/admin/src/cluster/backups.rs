@@ -5,9 +5,10 @@ use std::time::Duration;
 use abide_api::{Backups, ContinuousBackup, Problem, RestorableRange, Severity, Time, UploadedLog};
 use abide_engine::archive::{LogCoverage, whole_cut_at};
 use abide_engine::clock;
+use abide_engine::cluster::snapshot_interval;
 use abide_engine::cluster::wire::{BackupStatus, RangeStatus};
 use abide_model::id::{Millis, NodeId, PartitionId};
-use abide_model::setting::{SNAPSHOT_INTERVAL, SNAPSHOT_WINDOW};
+use abide_model::setting::SNAPSHOT_WINDOW;
 
 use super::render::last_snapshot;
 use super::text::span;
@@ -145,7 +146,8 @@ pub(super) fn problems(view: &ClusterView) -> Vec<Problem> {
     let text = "a snapshot in the store is damaged";
     report(Severity::Bad, damaged.collect(), text, Some("the next snapshot uploads the damaged parts again"));
 
-    let interval_ms = view.wanted.number(&SNAPSHOT_INTERVAL);
+    let window = coverage(view).unwrap_or_default().window;
+    let interval_ms = Millis::of(snapshot_interval(&view.wanted, window));
     let limit = Duration::from_millis(interval_ms.max(INTERVAL_MS_MIN) * INTERVALS_MAX);
     let now = clock::wall().0;
     let age = |at: u64| Duration::from_millis(now.saturating_sub(at));

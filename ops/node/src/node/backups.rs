@@ -273,6 +273,10 @@ impl BackupDuties {
             Ok(outcome) => outcome,
             // Only the removal of old snapshots is unfinished.
             Err(_) if self.archive.has_saved_since(begun) => Ok(()),
+            Err(_) if self.archive.has_logged_until(begun) => {
+                tracing::info!("the last cut is unfinished, but the continuous backup has every change");
+                return StopOutcome::Complete;
+            }
             Err(_) => Err(CutFailure::Late),
         };
         match outcome {

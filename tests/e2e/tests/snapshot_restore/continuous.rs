@@ -110,6 +110,26 @@ async fn cluster_that_loses_all_disks_after_a_failover_returns_to_any_moment() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn last_cut_too_slow_beside_a_complete_log_loses_nothing() {
+    let s3 = TestS3::start();
+    let program = logging_vault(&s3.location("slow")).env("ABIDE_SNAPSHOT__RESTORE", "if-empty");
+    let program = program.env("ABIDE_SNAPSHOT__STOP_TIMEOUT", "10s");
+    let process = program.start();
+    until_restorable(&process.admin).await;
+    until_metric(&process, "abide_snapshot_interval_seconds", |seconds| seconds >= 3_600.0).await;
+    // A segment takes one request, and the cut takes about thirty.
+    s3.set_fault(Some(Fault::Slow(Duration::from_secs(1))));
+    deposit(&process.ingress, "ada", 5).await;
+    process.terminate();
+    let ended = process.ended();
+    assert!(ended.code == Some(0) && ended.stderr.contains("the last cut is unfinished"), "{ended:?}");
+
+    s3.set_fault(None);
+    fs::remove_dir_all(program.data()).unwrap();
+    assert_eq!(deposit(&program.start().ingress, "ada", 1).await, 6);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn outage_with_a_kill_loses_neither_entries_nor_erasures() {
     let s3 = TestS3::start();
     let place = s3.location("outage");

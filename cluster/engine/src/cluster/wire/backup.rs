@@ -43,6 +43,39 @@ pub struct BackupStatus {
     /// The time since which this process has had a window.
     #[prost(uint64, optional, tag = "15")]
     pub window_since: Option<u64>,
+    /// The node's uploads for the latest cut that it knows, and since then.
+    #[prost(message, optional, tag = "16")]
+    pub cut_uploads: Option<CutUploads>,
+}
+
+/// The uploads that belong to one cut.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct CutUploads {
+    /// The number of the cut.
+    #[prost(uint64, tag = "1")]
+    pub cut: u64,
+    /// Its saved snapshots.
+    #[prost(uint64, tag = "2")]
+    pub snapshots: u64,
+    /// Bytes of their new parts.
+    #[prost(uint64, tag = "3")]
+    pub snapshot_bytes: u64,
+    /// Bytes of the segments since the cut began.
+    #[prost(uint64, tag = "4")]
+    pub log_bytes: u64,
+}
+
+impl CutUploads {
+    /// Adds `other`. Only the uploads of the later cut count if the cuts differ.
+    pub(crate) fn add(&mut self, other: Self) {
+        if other.cut > self.cut {
+            *self = other;
+        } else if other.cut == self.cut {
+            self.snapshots = self.snapshots.saturating_add(other.snapshots);
+            self.snapshot_bytes = self.snapshot_bytes.saturating_add(other.snapshot_bytes);
+            self.log_bytes = self.log_bytes.saturating_add(other.log_bytes);
+        }
+    }
 }
 
 /// The end of one group's log in the store.

@@ -65,6 +65,20 @@ async fn backups_overdue_name_partitions_and_age_of_the_cut() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn backups_postponed_by_a_window_are_not_overdue() {
+    let fake = saving(&[0], Some(hours_ago(2)));
+    fake.want(|wanted| wanted.cluster.features = abide_model::level::POSTPONED_CUTS.into());
+    let has_overdue = async |window_hours: u64| {
+        for node in 1..=3 {
+            fake.report(node, |status| status.backup.as_mut().unwrap().window_ms = window_hours * 3_600_000);
+        }
+        fake.get("/cluster").await["problems"].to_string().contains("no snapshot in the last")
+    };
+    assert!(!has_overdue(24).await);
+    assert!(has_overdue(12).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn backups_nodes_save_to_different_stores_have_no_cut() {
     assert_problems(&saving(&[], None), &["there is no consistent backup"]).await;
 }
