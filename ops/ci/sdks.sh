@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs Restate's SDKs, and builds the services in `samples/services` and `tests/e2e/services`. Needs Python 3 with
 # `venv`, npm, a JDK and Maven, and installs missing ones on Debian and Ubuntu. A missing Go needs micromamba.
-# The argument `scripts` selects Python and TypeScript. `compiled` then adds Go, Java, Rust and the Lambda emulator.
+# The argument `scripts` selects Python and TypeScript. `compiled` then adds Go, Java, Rust and the emulators of Lambda and Azure.
 set -euo pipefail
 cd "$(dirname "$0")/../../samples/services"
 
@@ -41,6 +41,9 @@ install_compiled() {
         install "$wheels/samcli/local/rapid/aws-lambda-rie-${HOSTTYPE/aarch64/arm64}" "$emulator"
         rm -r "$wheels"
     fi
+
+    # Azure's emulator has 350 MB, so only the second tier installs it. It runs with the Node.js of the TypeScript service.
+    npm install --prefix ../../target/azurite --silent --no-audit --no-fund --no-package-lock --save-exact --ignore-scripts azurite@3.37.0
 
     for package in rust ../../tests/e2e/services/rust; do
         CARGO_PROFILE_DEV_DEBUG=false cargo build --quiet --manifest-path "$package/Cargo.toml" --target-dir rust/target

@@ -27,6 +27,7 @@ has 'ABIDE_AUTH__JWT__ROLES: "sre=admin,staff=view"' full
 has 'path: "/ready?partial=true", port: admin, scheme: HTTPS' full
 has 'ABIDE_LIMITS__FLOWS: "2000000"' full
 has 'image: "abide:20261225"' full
+has '"azure.workload.identity/use": "true"' full
 
 [ "$(pod_template --set replicas=3)" = "$(pod_template --set replicas=5)" ] || fail "a change of replicas restarts the pods"
 has 'abide-4.abide-peers:5122' plain --set replicas=5
@@ -47,7 +48,7 @@ lacks ABIDE_PARTITIONS plain
 lacks requests.cpu plain --set sizeFromRequest=false
 lacks requests.cpu plain --set settings.processors=16
 # `helm upgrade --reuse-values` passes none of the newer values.
-lacks requests.cpu plain --set sizeFromRequest=null,podMonitor=null,prometheusRule=null
+lacks requests.cpu plain --set sizeFromRequest=null,podMonitor=null,prometheusRule=null,podLabels=null
 
 lacks backup-key plain
 has 'ABIDE_SNAPSHOT__KEY: "/backup-key/backup.key"' plain --set snapshots.keySecret=backup

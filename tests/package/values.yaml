@@ -16,4 +16,5 @@ prometheusRule: { enabled: true, labels: { release: prometheus } }
 settings:
   partitions: 16
   limits: { flows: 2000000 }
+podLabels: { azure.workload.identity/use: true }
 env: [{ name: NO_COLOR, value: "1" }]

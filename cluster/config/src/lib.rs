@@ -246,8 +246,8 @@ pub struct ClusterConfig {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Snapshot {
-    /// Destination of snapshots: `s3://bucket/prefix?region=...&endpoint=...` or a folder. Use the same value on all
-    /// nodes. Empty turns snapshots off.
+    /// Destination of snapshots: `s3://bucket/prefix?region=...&endpoint=...`, `gs://bucket/prefix`,
+    /// `az://container/prefix?account=...` or a folder. Use the same value on all nodes. Empty turns snapshots off.
     pub to: String,
     /// With `if-empty`, a single node with an empty data folder restores its newest backup before it serves. With
     /// `never`, it starts empty and reports the backups.
@@ -271,8 +271,8 @@ pub struct Snapshot {
     pub window: Duration,
     /// Also compress the uploaded log of commands under 256 bytes. That takes more CPU time and less storage.
     pub compress_all: bool,
-    /// Access key for the bucket. If empty, credentials come from the environment (`AWS_ACCESS_KEY_ID`), a profile or
-    /// the machine's role.
+    /// Access key for a bucket of S3. If empty, credentials come from the environment (`AWS_ACCESS_KEY_ID`), a profile
+    /// or the machine's role. Google and Azure always take theirs from the environment.
     pub access_key_id: String,
     /// Secret of the access key. Do not pass it as a flag, because other users of the machine can read flags.
     pub secret_access_key: Secret,
@@ -831,6 +831,12 @@ impl Config {
             self.snapshot.access_key_id.is_empty() == self.snapshot.secret_access_key.is_empty(),
             "snapshot.secret_access_key",
             "must be set together with `snapshot.access_key_id`",
+        );
+        let is_cloud = matches!(self.snapshot.to.parse(), Ok(abide_snapshot::Location::Cloud(_)));
+        check(
+            !is_cloud || self.snapshot.access_key_id.is_empty(),
+            "snapshot.access_key_id",
+            "is only for `s3://`; for Google set GOOGLE_SERVICE_ACCOUNT_KEY, and for Azure set AZURE_STORAGE_KEY",
         );
         check(
             self.snapshot.session_token.is_empty() || !self.snapshot.access_key_id.is_empty(),

@@ -101,6 +101,17 @@ fn secrets_are_not_printed() {
 }
 
 #[test]
+fn access_key_with_google_or_azure_is_refused() {
+    let key = [("ABIDE_SNAPSHOT__ACCESS_KEY_ID", "id"), ("ABIDE_SNAPSHOT__SECRET_ACCESS_KEY", "geheim")];
+    for location in ["gs://bucket", "az://container"] {
+        let text = faults(&["--snapshot.to", location], &key).join("\n");
+        // A build without the store's feature refuses the location instead.
+        let is_built = location.parse::<abide_snapshot::Location>().is_ok();
+        assert_eq!(text.contains("`snapshot.access_key_id` is only for `s3://`"), is_built, "{text}");
+    }
+}
+
+#[test]
 fn all_faults_are_listed_together() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("a.toml");

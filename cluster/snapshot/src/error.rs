@@ -27,8 +27,8 @@ pub enum StoreError {
 
     /// The store cannot write conditionally, without which two nodes could undo each other's snapshots.
     #[error(
-        "the store does not support conditional writes ({reason}); use one that does: S3, or a compatible store that \
-         honours `If-None-Match` and `If-Match` of PUT"
+        "the store does not support conditional writes ({reason}); use one that does: S3, Google Cloud Storage with \
+         `gs://`, Azure, or a store like S3 that honours `If-None-Match` and `If-Match` of PUT"
     )]
     Unsupported { reason: String },
 
@@ -74,8 +74,8 @@ impl StoreError {
 
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
-    "`{text}` is not a location of snapshots: {reason}; write `s3://bucket/prefix?region=…`, `file:///folder` or the path of \
-     a folder"
+    "`{text}` is not a location of snapshots: {reason}; write `s3://bucket/prefix?region=…`, `gs://bucket/prefix`, \
+     `az://container/prefix?account=…`, `file:///folder` or the path of a folder"
 )]
 pub struct LocationError {
     /// The text, without its query.

@@ -4,10 +4,10 @@
 //!
 //! * **Rows and parts** ([`PartBuilder`], [`PartReader`]): rows in key order are split at content-defined boundaries
 //!   into content-addressed parts. This layer does no I/O, and peers exchange the same parts.
-//! * **Stores** ([`ObjectStore`]): S3 and compatible services ([`S3Store`]), a folder ([`FolderStore`]) and an
-//!   in-memory model ([`MemoryStore`]). [`RetryingStore`] adds retries. [`open`] opens the store at a [`Location`]. One
-//!   conformance suite covers them all. Programs wrap every store in a [`SealedStore`], which encrypts it or
-//!   confirms that it needs no key.
+//! * **Stores** ([`ObjectStore`]): S3 and compatible services ([`S3Store`]), Google and Azure ([`CloudStore`]), a
+//!   folder ([`FolderStore`]) and an in-memory model ([`MemoryStore`]). [`RetryingStore`] adds retries. [`open`] opens
+//!   the store at a [`Location`]. One conformance suite covers them all. Programs wrap every store in a
+//!   [`SealedStore`], which encrypts it or confirms that it needs no key.
 //! * **[`Repository`]**: all snapshots of a cluster in one store. [`create`](Repository::create) uploads missing parts,
 //!   [`latest`](Repository::latest) finds the newest sound snapshot, and [`read`](Repository::read) returns its parts.
 //!   [`verify`](Repository::verify) detects damage, and [`collect`](Repository::collect) removes obsolete objects.
@@ -84,6 +84,8 @@ pub use repository::{
     SnapshotRetention, Timeline, Verified, WholeCut,
 };
 pub use segment::{LogRun, SavedEntry, Segment};
+#[cfg(feature = "cloud")]
+pub use store::CloudStore;
 #[cfg(feature = "s3")]
 pub use store::S3Store;
 pub use store::{

@@ -7,15 +7,21 @@ use bytes::Bytes;
 use crate::{StoreError, limits::OBJECT_KEY_BYTES_MAX};
 
 mod bucket;
+#[cfg(feature = "cloud")]
+mod cloud;
 mod folder;
 mod location;
 mod memory;
+#[cfg(any(feature = "cloud", feature = "s3"))]
+mod reason;
 mod retry;
 #[cfg(feature = "s3")]
 mod s3;
 mod sealed;
 
-pub use bucket::{S3Credentials, S3Settings};
+pub use bucket::{CloudProvider, CloudSettings, S3Credentials, S3Settings};
+#[cfg(feature = "cloud")]
+pub use cloud::CloudStore;
 pub use folder::FolderStore;
 pub use location::{Location, open};
 pub use memory::MemoryStore;
@@ -151,20 +157,21 @@ pub(crate) async fn list_all(store: &dyn ObjectStore, prefix: &str, depth: Depth
 /// # Errors
 /// [`StoreError::Unsupported`] if it does not, or any store error.
 pub async fn probe_conditions(store: &dyn ObjectStore, key: &str) -> Result<(), StoreError> {
-    let ignored = |which: &str| StoreError::Unsupported { reason: format!("it ignores `{which}`") };
+    let ignored = |which: &str| StoreError::Unsupported { reason: format!("it ignores the condition {which}") };
     match store.put_if_absent(key, Bytes::from_static(b"probe")).await {
         Ok(_) | Err(StoreError::PreconditionFailed { .. }) => {}
         Err(error) => return Err(error),
     }
     match store.put_if_absent(key, Bytes::from_static(b"probe again")).await {
         Err(StoreError::PreconditionFailed { .. }) => {}
-        Ok(_) => return Err(ignored("If-None-Match")),
+        Ok(_) => return Err(ignored("that an object is missing")),
         Err(error) => return Err(error),
     }
-    let other = Tag("\"0123456789abcdef0123456789abcdef\"".into());
+    // This false tag has the form of an MD5 sum for S3, and is a valid generation for Google.
+    let other = Tag("\"00000000000000000000000000000001\"".into());
     match store.put_if_match(key, Bytes::from_static(b"probe again"), &other).await {
         Err(StoreError::PreconditionFailed { .. }) => Ok(()),
-        Ok(_) => Err(ignored("If-Match")),
+        Ok(_) => Err(ignored("that an object is unchanged")),
         Err(error) => Err(error),
     }
 }

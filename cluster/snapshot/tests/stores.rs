@@ -1,5 +1,8 @@
 //! The conformance suite for all object stores.
 
+mod azurite;
+mod cloud;
+
 use std::{os::unix::fs::PermissionsExt, path::PathBuf, sync::Arc, time::Duration};
 
 use abide_snapshot::{

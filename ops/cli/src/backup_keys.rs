@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::context::CliContext;
 use crate::error::CliError;
-use crate::store::{connect, location, wait_for};
+use crate::store::{LocationParser, connect, wait_for};
 
 #[derive(Subcommand)]
 pub(crate) enum BackupKeyCommand {
@@ -19,8 +19,8 @@ pub(crate) enum BackupKeyCommand {
     },
     /// Change the key that opens encrypted backups. `ABIDE_SNAPSHOT__KEY` names the current key file.
     RotateKey {
-        /// The snapshot store: a folder, or s3://bucket/prefix?region=…
-        #[arg(long, value_name = "URL", value_parser = location)]
+        /// The snapshot store: a folder, or an s3://, gs:// or az:// URL.
+        #[arg(long, value_name = "URL", value_parser = LocationParser)]
         store: Location,
         /// The file with the new key. Add that key to the key file of every node first.
         #[arg(long, value_name = "FILE")]

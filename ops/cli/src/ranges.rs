@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::context::CliContext;
 use crate::error::CliError;
-use crate::store::{location, now, open, wait_for};
+use crate::store::{LocationParser, now, open, wait_for};
 use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, clean, date};
 
@@ -19,8 +19,8 @@ const COLUMNS: &[TableColumn] =
 /// The options of `ranges`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The snapshot store: a folder, or s3://bucket/prefix?region=…
-    #[arg(long, value_name = "URL", value_parser = location)]
+    /// The snapshot store: a folder, or an s3://, gs:// or az:// URL.
+    #[arg(long, value_name = "URL", value_parser = LocationParser)]
     from: Location,
     /// List only this cluster.
     #[arg(long, value_name = "ID")]

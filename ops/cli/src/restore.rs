@@ -18,7 +18,7 @@ use jiff::tz::TimeZone;
 
 use crate::context::CliContext;
 use crate::error::CliError;
-use crate::store::{location, now, open, wait_for};
+use crate::store::{LocationParser, now, open, wait_for};
 use crate::text::date;
 use report::{describe, render};
 
@@ -28,8 +28,8 @@ const CLOCK_LAG_MAX: Duration = Duration::from_secs(60);
 /// The options of `restore`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The snapshot store: a folder, or s3://bucket/prefix?region=…
-    #[arg(long, value_name = "URL", value_parser = location)]
+    /// The snapshot store: a folder, or an s3://, gs:// or az:// URL.
+    #[arg(long, value_name = "URL", value_parser = LocationParser)]
     from: Location,
     /// The data folder of the new node. It must be empty or missing.
     #[arg(long, value_name = "DIR")]

@@ -15,7 +15,7 @@ use crate::api::Path;
 use crate::backup_keys::{self, BackupKeyCommand};
 use crate::context::CliContext;
 use crate::error::CliError;
-use crate::store::{location, now, open, wait_for};
+use crate::store::{LocationParser, now, open, wait_for};
 use crate::table::{self, TableCell, TableColumn};
 use crate::text::{Style, Tone, clean, size};
 use crate::{ranges, restore};
@@ -55,8 +55,8 @@ pub(crate) enum SnapshotCommand {
         /// The data folder of a stopped node.
         #[arg(long, value_name = "DIR", requires = "to")]
         data: Option<PathBuf>,
-        /// The destination: a folder, or s3://bucket/prefix?region=… A running node uses its own setting.
-        #[arg(long, value_name = "URL", requires = "data", value_parser = location)]
+        /// The destination: a folder, or an s3://, gs:// or az:// URL. A running node uses its own setting.
+        #[arg(long, value_name = "URL", requires = "data", value_parser = LocationParser)]
         to: Option<Location>,
         /// If the node's log cannot be applied, copy its tables without the changes that are only in the log.
         #[arg(long, requires = "data")]
@@ -107,8 +107,8 @@ impl VerifyDepth {
 /// The options for reading the store directly.
 #[derive(Args)]
 pub(crate) struct SnapshotSource {
-    /// Read this store directly: a folder, or s3://bucket/prefix?region=…
-    #[arg(long, value_name = "URL", value_parser = location)]
+    /// Read this store directly: a folder, or an s3://, gs:// or az:// URL.
+    #[arg(long, value_name = "URL", value_parser = LocationParser)]
     from: Option<Location>,
     /// The cluster id, if the store holds several clusters.
     #[arg(long, value_name = "ID", requires = "from")]

@@ -1,5 +1,6 @@
 //! Direct access to the snapshot store, without a node.
 
+use std::ffi::OsStr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -9,17 +10,32 @@ use abide_snapshot::{
     BackupKeyFile, Location, LocationError, ObjectStore, S3Credentials, SealedStore, SnapshotError, StoreError,
     StoreRetryPolicy,
 };
+use clap::builder::{StringValueParser, TypedValueParser};
+use clap::error::ErrorKind;
+use clap::{Arg, Command};
 
 use crate::error::CliError;
 
-/// The variable with the bucket's access key, which nodes also read. If it is unset, the provider chain applies.
+/// The variable with the access key for S3, which nodes also read. If it is unset, the provider chain applies.
 const KEY: &str = "ABIDE_SNAPSHOT__ACCESS_KEY_ID";
 const SECRET: &str = "ABIDE_SNAPSHOT__SECRET_ACCESS_KEY";
 const TOKEN: &str = "ABIDE_SNAPSHOT__SESSION_TOKEN";
 
-/// Parses the location of a snapshot store.
-pub(crate) fn location(text: &str) -> Result<Location, LocationError> {
-    text.parse()
+/// Parses the location of a snapshot store. Clap's own error would quote the whole value, with any signature in it.
+#[derive(Clone)]
+pub(crate) struct LocationParser;
+
+impl TypedValueParser for LocationParser {
+    type Value = Location;
+
+    fn parse_ref(&self, command: &Command, argument: Option<&Arg>, value: &OsStr) -> Result<Location, clap::Error> {
+        let text = StringValueParser::new().parse_ref(command, argument, value)?;
+        text.parse().map_err(|error: LocationError| {
+            let flag = argument.map(ToString::to_string).unwrap_or_default();
+            let message = format!("invalid value for '{flag}': {error}\n");
+            clap::Error::raw(ErrorKind::ValueValidation, message).with_cmd(command)
+        })
+    }
 }
 
 /// Opens the store with the key file that the environment names.

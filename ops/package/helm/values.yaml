@@ -15,9 +15,10 @@ storage:
   className: ""
 
 snapshots:
-  # s3://bucket/prefix?region=...
+  # s3://bucket/prefix?region=..., gs://bucket/prefix or az://container/prefix?account=...
   to: ""
-  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without it, nodes use the service account's role.
+  # A Secret whose keys become variables: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, GOOGLE_SERVICE_ACCOUNT_KEY, or
+  # AZURE_STORAGE_KEY. Without it, nodes use the service account's role or workload identity.
   credentialsSecret: ""
   # A Secret with backup.key from `abide snapshot new-key`. Without it, snapshots are not encrypted.
   keySecret: ""
@@ -86,6 +87,8 @@ resources:
     memory: 512Mi
 serviceAccountAnnotations: {}
 podAnnotations: {}
+# Azure's workload identity needs `azure.workload.identity/use: "true"`.
+podLabels: {}
 nodeSelector: {}
 tolerations: []
 # Replaces the default, which prefers one node per machine.

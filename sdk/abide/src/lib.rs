@@ -162,6 +162,7 @@
 //! | `uuid` | `Uuid` as an indexed field. |
 //! | `sqlx` | `Flow::transact`: a step that commits exactly once in a Postgres transaction. |
 //! | `s3` | Snapshots to S3 and compatible stores. Snapshots to a folder need no feature. |
+//! | `gcs`, `azure` | Snapshots to Google Cloud Storage, and to Azure Blob Storage. |
 //! | `postgres` | Objects as Postgres tables: `ServerBuilder::project`. |
 //! | `kafka` | Subscriptions to Kafka topics. The build compiles librdkafka and OpenSSL, and needs `make` and `perl`. |
 //! | `lambda` | Deployments on AWS Lambda. |

@@ -1,6 +1,7 @@
 //! Snapshots and restores with folders and buckets, under load, and with unavailable or damaged stores.
 
 mod batches;
+mod clouds;
 mod continuous;
 mod encryption;
 mod held_upgrade;

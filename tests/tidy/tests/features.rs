@@ -69,9 +69,9 @@ fn production_builds_omit_test_features() {
 }
 
 #[test]
-fn samples_and_wide_tests_compile_no_postgres_or_kafka_client() {
+fn samples_and_wide_tests_compile_no_client_of_postgres_kafka_or_a_cloud() {
     let mut crates = compiled(&selection("wide"));
     assert!(crates.iter().any(|it| it.package.starts_with("samples ")));
-    crates.retain(|it| ["postgres", "sqlx", "kafka"].iter().any(|name| it.package.contains(name)));
+    crates.retain(|it| ["postgres", "sqlx", "kafka", "object_store"].iter().any(|name| it.package.contains(name)));
     assert!(crates.is_empty(), "{crates:?}");
 }

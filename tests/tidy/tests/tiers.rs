@@ -28,7 +28,7 @@ const IGNORED: [&str; 17] = [
 ];
 
 /// Only these programs have tests in the second tier.
-const DIVIDED_PROGRAMS: [&str; 3] = ["e2e", "simulator", "ui"];
+const DIVIDED_PROGRAMS: [&str; 4] = ["e2e", "simulator", "snapshot", "ui"];
 
 /// These modules guard the main promises, so every change runs all their tests.
 const FIRST_TIER_MODULES: [&str; 10] = [

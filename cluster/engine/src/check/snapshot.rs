@@ -91,7 +91,7 @@ async fn repository(location: &str, cluster: Option<&str>) -> Result<Repository,
     }
     let store: Arc<dyn ObjectStore> = match location.parse::<Location>().map_err(unusable)? {
         Location::Folder(path) => Arc::new(FolderStore::for_reading(&path)),
-        bucket @ Location::S3(_) => {
+        bucket @ (Location::S3(_) | Location::Cloud(_)) => {
             abide_snapshot::open(&bucket, credentials(), StoreRetryPolicy::default()).await.map_err(unusable)?
         }
     };

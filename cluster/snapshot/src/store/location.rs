@@ -10,7 +10,10 @@ use percent_encoding::percent_decode_str;
 
 use crate::{
     LocationError, StoreError,
-    store::{FolderStore, ObjectStore, RetryingStore, S3Credentials, S3Settings, StoreRetryPolicy, is_segment},
+    store::{
+        CloudProvider, CloudSettings, FolderStore, ObjectStore, RetryingStore, S3Credentials, S3Settings,
+        StoreRetryPolicy, is_segment,
+    },
 };
 
 /// The location of a snapshot store.
@@ -22,12 +25,15 @@ use crate::{
 /// | `…?endpoint=https://host:port` | a compatible store |
 /// | `…&path_style=true` | the bucket is part of the path, not of the host's name |
 /// | `…&allow_http=true` | the endpoint may be reached without encryption |
+/// | `gs://bucket/prefix` | a bucket of Google Cloud Storage; also takes `endpoint` and `allow_http` |
+/// | `az://container/prefix?account=name` | a container of Azure Blob Storage; also takes `endpoint` and `allow_http` |
 /// | `file:///folder`, `/folder`, `folder` | a folder of the local file system |
 ///
-/// A program that was built without the feature `s3` refuses buckets.
+/// A program refuses a store whose feature it lacks: `s3`, `gcs` or `azure`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Location {
     S3(S3Settings),
+    Cloud(CloudSettings),
     Folder(PathBuf),
 }
 
@@ -39,10 +45,14 @@ impl FromStr for Location {
         // Errors omit the query, because it may contain a misplaced secret.
         let refuse = |reason: String| LocationError { text: without_user(place), reason };
         match place.split_once("://") {
-            Some(("s3", _)) if !cfg!(feature = "s3") => Err(refuse(
-                "this program is built without buckets: add the feature `s3` of `abide`, or use a folder".into(),
-            )),
+            Some(("s3", _)) if !cfg!(feature = "s3") => {
+                Err(refuse("this program is built without S3: add the feature `s3` of `abide`, or use a folder".into()))
+            }
             Some(("s3", place)) => parse_s3(place, query.unwrap_or("")).map(Self::S3).map_err(refuse),
+            Some((scheme @ ("gs" | "az"), place)) => {
+                let provider = if scheme == "gs" { CloudProvider::Google } else { CloudProvider::Azure };
+                parse_cloud(provider, place, query.unwrap_or("")).map(Self::Cloud).map_err(refuse)
+            }
             Some(("file", path)) => {
                 if query.is_some() {
                     return Err(refuse("a folder has no options".into()));
@@ -69,37 +79,79 @@ fn without_user(place: &str) -> String {
 }
 
 fn parse_s3(place: &str, query: &str) -> Result<S3Settings, String> {
+    let BucketPath { bucket, prefix } = parse_path(place)?;
+    let is_bucket = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'.');
+    if bucket.len() < 3 || bucket.len() > 63 || bucket.starts_with('.') || !bucket.bytes().all(is_bucket) {
+        return Err("the bucket must have 3 to 63 lower-case letters, digits, `-` and `.`".into());
+    }
+    let mut settings = S3Settings { bucket, prefix, ..S3Settings::default() };
+    for (name, value) in parse_options(query)? {
+        match name {
+            "endpoint" => settings.endpoint = Some(value),
+            "region" => settings.region = Some(value),
+            "path_style" => settings.path_style = parse_bool(name, &value)?,
+            "allow_http" => settings.allow_http = parse_bool(name, &value)?,
+            _ => return Err(unknown_option(name, "endpoint, region, path_style or allow_http")),
+        }
+    }
+    settings.check()?;
+    Ok(settings)
+}
+
+fn parse_cloud(provider: CloudProvider, place: &str, query: &str) -> Result<CloudSettings, String> {
+    if !provider.is_built() {
+        return Err(provider.missing_feature());
+    }
+    let BucketPath { bucket, prefix } = parse_path(place)?;
+    let mut settings = CloudSettings { provider, bucket, prefix, account: None, endpoint: None, allow_http: false };
+    for (name, value) in parse_options(query)? {
+        match (name, provider) {
+            ("endpoint", _) => settings.endpoint = Some(value),
+            ("allow_http", _) => settings.allow_http = parse_bool(name, &value)?,
+            ("account", CloudProvider::Azure) => settings.account = Some(value),
+            (_, CloudProvider::Google) => return Err(unknown_option(name, "endpoint or allow_http")),
+            (_, CloudProvider::Azure) => {
+                let known = "account, endpoint or allow_http, and pass a signature in AZURE_STORAGE_SAS_TOKEN";
+                return Err(unknown_option(name, known));
+            }
+        }
+    }
+    settings.check()?;
+    Ok(settings)
+}
+
+struct BucketPath {
+    bucket: String,
+    prefix: String,
+}
+
+/// Splits `bucket/prefix`. The caller checks the bucket's name, because each provider has its own rules.
+fn parse_path(place: &str) -> Result<BucketPath, String> {
     if place.contains('@') {
         return Err("it must not contain credentials; configure them separately".into());
     }
     let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
     let prefix = decode(prefix)?;
     let prefix = prefix.trim_matches('/');
-    let is_bucket = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'.');
-    if bucket.len() < 3 || bucket.len() > 63 || bucket.starts_with('.') || !bucket.bytes().all(is_bucket) {
-        return Err("the bucket must have 3 to 63 lower-case letters, digits, `-` and `.`".into());
-    }
     if !prefix.is_empty() && (prefix.len() > 512 || !prefix.split('/').all(is_segment)) {
         return Err("the prefix must have up to 512 letters, digits, `.`, `_`, `-` and `/`".into());
     }
-    let mut settings = S3Settings::new(bucket);
-    prefix.clone_into(&mut settings.prefix);
+    Ok(BucketPath { bucket: bucket.to_owned(), prefix: prefix.to_owned() })
+}
+
+/// Returns the name and the decoded value of each option.
+fn parse_options(query: &str) -> Result<Vec<(&str, String)>, String> {
+    let mut options = Vec::new();
     for option in query.split('&').filter(|option| !option.is_empty()) {
         let (name, value) = option.split_once('=').ok_or("an option consists of a name, `=` and a value")?;
-        let value = decode(value)?;
-        match name {
-            "endpoint" => settings.endpoint = Some(value),
-            "region" => settings.region = Some(value),
-            "path_style" => settings.path_style = parse_bool(name, &value)?,
-            "allow_http" => settings.allow_http = parse_bool(name, &value)?,
-            _ => {
-                let name: String = name.chars().filter(char::is_ascii_alphanumeric).take(20).collect();
-                return Err(format!("option `{name}` is unknown; use endpoint, region, path_style or allow_http"));
-            }
-        }
+        options.push((name, decode(value)?));
     }
-    settings.check()?;
-    Ok(settings)
+    Ok(options)
+}
+
+fn unknown_option(name: &str, known: &str) -> String {
+    let name: String = name.chars().filter(char::is_ascii_alphanumeric).take(20).collect();
+    format!("option `{name}` is unknown; use {known}")
 }
 
 fn parse_bool(name: &str, value: &str) -> Result<bool, String> {
@@ -111,6 +163,8 @@ fn decode(text: &str) -> Result<String, String> {
 }
 
 /// Opens a store with retries. A missing folder is created, but a bucket is not contacted yet.
+///
+/// Only S3 uses `credentials`. Google and Azure take theirs from the environment.
 pub async fn open(
     location: &Location,
     credentials: S3Credentials,
@@ -125,6 +179,10 @@ pub async fn open(
             let reason = "this program is built without the feature `s3`".to_owned();
             return Err(StoreError::Rejected { action: "open", key: settings.bucket.clone(), reason });
         }
+        #[cfg(feature = "cloud")]
+        Location::Cloud(settings) => Arc::new(crate::CloudStore::open(settings, |name| std::env::var(name).ok())?),
+        #[cfg(not(feature = "cloud"))]
+        Location::Cloud(settings) => return Err(settings.rejected(settings.provider.missing_feature())),
         Location::Folder(path) => Arc::new(FolderStore::open(Path::new(path)).await?),
     };
     Ok(Arc::new(RetryingStore::new(store, policy)))
@@ -139,6 +197,66 @@ mod tests {
     fn bucket_without_feature_is_refused() {
         let error = "s3://bucket".parse::<Location>().unwrap_err().to_string();
         assert!(error.contains("add the feature `s3`"), "{error}");
+    }
+
+    #[test]
+    fn cloud_location_needs_its_feature() {
+        for (text, feature, is_built) in
+            [("gs://bucket", "`gcs`", cfg!(feature = "gcs")), ("az://container", "`azure`", cfg!(feature = "azure"))]
+        {
+            match text.parse::<Location>() {
+                Ok(_) => assert!(is_built, "{text}"),
+                Err(error) => assert!(!is_built && error.reason.contains(feature), "{error}"),
+            }
+        }
+    }
+
+    #[cfg(all(feature = "gcs", feature = "azure"))]
+    #[test]
+    fn valid_cloud_locations_parse() {
+        let google = CloudSettings {
+            provider: CloudProvider::Google,
+            bucket: "my_bucket.example".into(),
+            prefix: "a/b".into(),
+            account: None,
+            endpoint: None,
+            allow_http: false,
+        };
+        assert_eq!("gs://my_bucket.example/a/b/".parse::<Location>().unwrap(), Location::Cloud(google));
+
+        let azure = CloudSettings {
+            provider: CloudProvider::Azure,
+            bucket: "backups".into(),
+            prefix: String::new(),
+            account: Some("shop".into()),
+            endpoint: Some("http://127.0.0.1:10000/shop/".into()),
+            allow_http: true,
+        };
+        let text = "az://backups?account=shop&endpoint=http://127.0.0.1:10000/shop/&allow_http=true";
+        assert_eq!(text.parse::<Location>().unwrap(), Location::Cloud(azure));
+        "az://backups?endpoint=https://shop.blob.example".parse::<Location>().unwrap();
+    }
+
+    #[cfg(all(feature = "gcs", feature = "azure"))]
+    #[test]
+    fn invalid_cloud_location_is_refused_with_reason() {
+        for (text, reason) in [
+            ("gs://Bucket", "the bucket must have"),
+            ("gs://bucket/a//b", "prefix"),
+            ("gs://bucket?account=shop", "option `account` is unknown"),
+            ("gs://bucket?endpoint=http://host", "allow_http"),
+            ("gs://bucket?endpoint=https://host/path", "nothing else"),
+            ("az://my_container", "the container must have"),
+            ("az://shop:hunter2@container", "credentials"),
+            ("az://container?sv=2022-11-02&sig=hunter2", "AZURE_STORAGE_SAS_TOKEN"),
+            ("az://container?account=other.example/hunter2", "the storage account must have"),
+            ("az://container?endpoint=http://host/shop", "allow_http"),
+            ("az://container?endpoint=https://host/shop%3Fsig=hunter2", "nothing else"),
+            ("https://shop.blob.example/container?sig=hunter2", "az://container/prefix"),
+        ] {
+            let error = text.parse::<Location>().unwrap_err().to_string();
+            assert!(error.contains(reason) && !error.contains("hunter2"), "{text}: {error}");
+        }
     }
 
     #[cfg(feature = "s3")]

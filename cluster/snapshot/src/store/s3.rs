@@ -21,14 +21,14 @@ use crate::{
     StoreError,
     store::{
         Depth, ObjectInfo, ObjectPage, ObjectStore, S3Credentials, S3Settings, StoreFuture, StoredObject, Tag,
-        check_key, check_prefix, memory::check_size,
+        check_key, check_prefix,
+        memory::check_size,
+        reason::{causes, shorten},
     },
 };
 
 /// A store that accepts no connection within this time counts as down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-const REASON_CHARS_MAX: usize = 400;
 
 /// Objects in a bucket. Wrap it in [`RetryingStore`](crate::RetryingStore) for retries.
 #[derive(Clone)]
@@ -266,16 +266,6 @@ where
         }
         _ => StoreError::Rejected { action, key, reason },
     }
-}
-
-/// Joins the messages of an error and its sources.
-fn causes(error: &(dyn Error + 'static)) -> String {
-    let chain = std::iter::successors(Some(error), |&error| error.source());
-    Vec::from_iter(chain.map(ToString::to_string)).join(": ")
-}
-
-fn shorten(reason: &str) -> String {
-    reason.chars().filter(|char| !char.is_control()).take(REASON_CHARS_MAX).collect()
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::{CliError, Exit};
 use crate::restore::UndoArgs;
-use crate::store::{location, now, open};
+use crate::store::{LocationParser, now, open};
 use crate::text::clean;
 
 const STORE_VARIABLE: &str = "ABIDE_SNAPSHOT__TO";
@@ -23,8 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The backup that holds the past.
 #[derive(clap::Args)]
 pub(crate) struct SourceArgs {
-    /// The snapshot store: a folder, or s3://bucket/prefix?region=… The default is ABIDE_SNAPSHOT__TO.
-    #[arg(long = "from", value_name = "URL", value_parser = location)]
+    /// The snapshot store: a folder, or an s3://, gs:// or az:// URL. The default is ABIDE_SNAPSHOT__TO.
+    #[arg(long = "from", value_name = "URL", value_parser = LocationParser)]
     store: Option<Location>,
     /// Read the backup of this cluster id, even from an outdated copy of the store. The default is the cluster of `--admin`,
     /// and a repair accepts no other.
@@ -118,7 +118,7 @@ impl SourceArgs {
         let missing =
             || CliError::Usage(format!("name the snapshot store with a flag or {STORE_VARIABLE}; see `--help`"));
         let text = abide_api::input::environment(STORE_VARIABLE).ok_or_else(missing)?;
-        location(&text).map_err(|error| CliError::Usage(format!("{STORE_VARIABLE}: {error}")))
+        text.parse::<Location>().map_err(|error| CliError::Usage(format!("{STORE_VARIABLE}: {error}")))
     }
 }
 

@@ -27,6 +27,9 @@ spec:
   template:
     metadata:
       labels: {{- include "abide.labels" . | nindent 8 }}
+        {{- range $name, $value := .Values.podLabels }}
+        {{ quote $name }}: {{ include "abide.value" $value | quote }}
+        {{- end }}
       {{- $checksum := include "abide.checksum" . }}
       {{- $defaults := dict "checksum/settings" $checksum "prometheus.io/scrape" "true" "prometheus.io/port" "9070" "prometheus.io/scheme" $scheme }}
       annotations: {{- mergeOverwrite $defaults .Values.podAnnotations | toYaml | nindent 8 }}
