@@ -6,30 +6,20 @@ use abide::testing::World;
 use super::HOUR;
 
 #[object]
-struct Books {
-    paid: i32,
+struct Payment {
+    is_paid: bool,
     charges: u32,
 }
 
 #[handlers]
-impl Books {
-    fn enter(&mut self, _cx: &mut Turn, amount: i32) {
-        self.paid += amount;
-        self.charges += u32::from(amount > 0);
-    }
-}
-
-#[service]
-struct Till;
-
-#[handlers]
-impl Till {
-    fn charge(&self, cx: &mut Turn, order: String) {
-        cx.object::<Books>(order).enter(1).send();
+impl Payment {
+    fn charge(&mut self, _cx: &mut Turn) {
+        self.is_paid = true;
+        self.charges += 1;
     }
 
-    fn refund(&self, cx: &mut Turn, order: String) {
-        cx.object::<Books>(order).enter(-1).send();
+    fn refund_if_paid(&mut self, _cx: &mut Turn) {
+        self.is_paid = false;
     }
 }
 
@@ -39,6 +29,7 @@ enum Verdict {
     Served,
     Withdrawn,
     Late,
+    Failed,
 }
 
 #[workflow]
@@ -47,16 +38,11 @@ struct Order;
 #[handlers]
 impl Order {
     async fn run(&mut self, cx: &mut Flow) -> Result<Verdict, Terminal> {
-        if let Some(early) = cx.promise("verdict").peek().await? {
-            return Ok(early);
-        }
-        cx.service::<Till>().charge(cx.key()).await?;
-        let verdict = match cx.timeout(HOUR, cx.promise("verdict")).await {
-            Ok(verdict) => verdict?,
-            Err(_) => propose(cx, Verdict::Late).await?,
-        };
+        // An error or an operator's cancellation must also end in a verdict and a refund.
+        let proposal = charge_and_wait(cx).await.unwrap_or(Verdict::Failed);
+        let verdict = propose(cx, proposal).await?;
         if verdict != Verdict::Served {
-            cx.service::<Till>().refund(cx.key()).send();
+            cx.object::<Payment>(cx.key()).refund_if_paid().send();
         }
         Ok(verdict)
     }
@@ -66,25 +52,39 @@ impl Order {
     }
 }
 
-/// Returns the verdict that came first.
+async fn charge_and_wait(cx: &Flow) -> Result<Verdict, Terminal> {
+    if let Some(early) = cx.promise("verdict").peek().await? {
+        return Ok(early);
+    }
+    cx.object::<Payment>(cx.key()).charge().await?;
+    cx.timeout(HOUR, cx.promise("verdict")).await.unwrap_or(Ok(Verdict::Late))
+}
+
+/// Returns the verdict that came first. The loop outlasts cancellations.
 async fn propose(cx: &Flow, verdict: Verdict) -> Result<Verdict, Terminal> {
-    match cx.promise("verdict").resolve(&verdict).await {
-        Err(error) if error.is_cancelled() => Err(error),
-        _ => cx.promise("verdict").await,
+    loop {
+        let first = match cx.promise("verdict").resolve(&verdict).await {
+            Ok(()) => Ok(verdict),
+            Err(error) if error.is_cancelled() => continue,
+            Err(_) => cx.promise("verdict").await,
+        };
+        if !first.as_ref().is_err_and(Terminal::is_cancelled) {
+            return first;
+        }
     }
 }
 // ANCHOR_END: verdict
 
-#[abide::test(bind(Order, Till, Books))]
+#[abide::test(bind(Order, Payment))]
 async fn order_withdrawn_before_it_arrives_is_never_charged(world: World) {
     let order = world.client().workflow::<Order>("a");
     assert_eq!(order.decide(Verdict::Withdrawn).await.unwrap(), Verdict::Withdrawn);
     assert_eq!(order.run().await.unwrap(), Verdict::Withdrawn);
     world.settle().await;
-    assert_eq!(world.state::<Books>("a").charges, 0);
+    assert_eq!(world.state::<Payment>("a").charges, 0);
 }
 
-#[abide::test(bind(Order, Till, Books))]
+#[abide::test(bind(Order, Payment))]
 async fn order_with_several_verdicts_follows_the_first(world: World) {
     let cases = [
         ("served", HOUR / 2, [Verdict::Served, Verdict::Withdrawn], Verdict::Served),
@@ -99,6 +99,16 @@ async fn order_with_several_verdicts_follows_the_first(world: World) {
             assert_eq!(order.decide(proposal).await.unwrap(), winner);
         }
         world.settle().await;
-        assert_eq!(world.state::<Books>(key).paid, i32::from(winner == Verdict::Served), "{key}");
+        assert_eq!(world.state::<Payment>(key).is_paid, winner == Verdict::Served, "{key}");
     }
+}
+
+#[abide::test(bind(Order, Payment), cancel_at_every_await)]
+async fn order_cancelled_at_any_point_is_paid_only_if_served(world: World) {
+    let order = world.client().workflow::<Order>("a");
+    order.run().send().await.unwrap();
+    world.advance(HOUR / 2).await;
+    let verdict = order.decide(Verdict::Served).await.unwrap();
+    world.settle().await;
+    assert_eq!(world.state::<Payment>("a").is_paid, verdict == Verdict::Served);
 }
