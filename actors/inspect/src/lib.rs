@@ -39,7 +39,7 @@ mod walk;
 use std::ops::ControlFlow;
 
 use abide_model::table::Table;
-use abide_model::view::{RawView, ReadError, RowKey};
+use abide_model::view::{RawView, ReadError, RowKey, View as _};
 
 pub use backlog::due_invocations;
 pub use blocked::{Blocked, HOLDERS_MAX, Reading, Waiter, latest_grant, long_suspended, read_waiter};
@@ -145,9 +145,11 @@ fn visit<T: Table>(
     }
     let mut result = Ok(None);
     view.scan_raw(from, to, &mut |key, value| {
-        let left = budget.take(key.len() + value.len());
-        let seen = T::decode_key(key).and_then(|row| visit(row, T::decode_value(value)?));
-        if left && matches!(seen, Ok(ControlFlow::Continue(()))) {
+        let seen = view.resolve(key, value).and_then(|value| {
+            budget.take(key.len() + value.len());
+            visit(T::decode_key(key)?, T::decode_value(&value)?)
+        });
+        if budget.remains() && matches!(seen, Ok(ControlFlow::Continue(()))) {
             return ControlFlow::Continue(());
         }
         result = seen.map(|_| Some(RowKey::from(key)));

@@ -10,7 +10,9 @@ use std::str::FromStr;
 
 use abide_api::{Invocation, Status};
 use abide_model::id::{InvocationId, Millis, PartitionId, PartitionKey};
-use abide_model::table::{Applied, Completions, Group, Invocations, Listings, StatusKind, Table, TimerKind, Timers};
+use abide_model::table::{
+    Applied, Completions, Group, Invocations, Listings, Results, StatusKind, Table, TimerKind, Timers, result,
+};
 use abide_model::view::{RawView, ReadError, RowKey, View};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -160,22 +162,6 @@ impl ScanPlan {
         ranges
     }
 
-    /// Returns the ranges that remain after `place`.
-    fn remaining(&self, view: &dyn RawView, place: &ListCursor) -> Result<Vec<Range>, ReadError> {
-        let mut ranges = self.ranges(is_listed(view)?);
-        if let ListCursor::Behind(last) = place {
-            // Find the range that contains the cursor. If the index was built meanwhile, none does and the scan
-            // restarts.
-            let here = |range: &Range| Some(&range.table()) == last.first() && range.from <= *last;
-            let at = ranges.iter().rposition(here).unwrap_or_default();
-            ranges.drain(..at);
-            if let Some(range) = ranges.first_mut().filter(|range| here(range)) {
-                range.from = key_after(last);
-            }
-        }
-        Ok(ranges)
-    }
-
     /// Returns the ranges of the ids that can match, in a table whose keys are ids.
     fn bounds<T: Table<Key = InvocationId>>(&self) -> Vec<Range> {
         let range = |first, last| Range { from: T::encode_key(&first), to: key_after(&T::encode_key(&last)) };
@@ -186,6 +172,20 @@ impl ScanPlan {
         let id = |unique| InvocationId { partition_key, unique };
         vec![range(id(0), id(u128::MAX))]
     }
+}
+
+/// Returns the parts of `ranges` that remain after `place`.
+fn remaining(mut ranges: Vec<Range>, place: &ListCursor) -> Vec<Range> {
+    if let ListCursor::Behind(last) = place {
+        // Find the range that contains the cursor. If the index was built meanwhile, none does and the scan restarts.
+        let here = |range: &Range| Some(&range.table()) == last.first() && range.from <= *last;
+        let at = ranges.iter().rposition(here).unwrap_or_default();
+        ranges.drain(..at);
+        if let Some(range) = ranges.first_mut().filter(|range| here(range)) {
+            range.from = key_after(last);
+        }
+    }
+    ranges
 }
 
 /// Returns the stored status kind. Completed invocations have none in the index.
@@ -292,7 +292,7 @@ pub fn ids(
 }
 
 /// Reads up to `limit` rows after `place`, and returns the rows of [`Invocations`] and [`Completions`] that may match.
-/// They stay encoded, so that another thread than the driver's decodes them.
+/// They stay encoded, so that another thread than the driver's decodes them. Results are whole, and in no given order.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
@@ -305,9 +305,15 @@ pub fn rows(
     let mut budget = Budget::default();
     let mut found = Vec::new();
     let mut next = Ok(None);
-    for range in plan.remaining(view, place)?.into_iter().filter(|range| range.from < range.to) {
+    let mut ranges = plan.ranges(is_listed(view)?);
+    // Each pointer leads to a random place, so a scan of all results reads their table instead.
+    let skips_pointers = ranges.last().is_some_and(|range| range.from == Completions::whole().0);
+    ranges.extend(skips_pointers.then(|| Range::from(Results::whole())));
+    for range in remaining(ranges, place).into_iter().filter(|range| range.from < range.to) {
         view.scan_raw(&range.from, &range.to, &mut |key, value| {
-            next = named_row(view, key, value).map(|row| {
+            let is_skipped = skips_pointers && result::pointee(key, value).is_some();
+            let row = if is_skipped { Ok(None) } else { named_row(view, key, value) };
+            next = row.map(|row| {
                 let has_room = budget.take(row.as_ref().map_or(0, |(_, value)| value.len())) && budget.used() < limit;
                 found.extend(row);
                 (!has_room).then(|| ListCursor::Behind(key.into()))
@@ -332,9 +338,10 @@ fn named_row(view: &dyn RawView, key: &[u8], value: &Bytes) -> Result<Option<(Ro
             listing if listing.group.status == StatusKind::Failed => Completions::encode_key(&listing.invocation),
             listing => Invocations::encode_key(&listing.invocation),
         },
-        _ => return Ok(Some((key.into(), value.clone()))),
+        Some(&Results::TAG) => return Ok(Some((Completions::encode_key(&Results::decode_key(key)?.1), value.clone()))),
+        _ => return Ok(Some((key.into(), view.resolve(key, value)?))),
     };
-    Ok(view.get_raw(&key)?.map(|value| (key, value)))
+    Ok(view.get_resolved(&key)?.map(|value| (key, value)))
 }
 
 /// Returns the documents of the first `ids`, at least one. An invocation that no longer matches has none.
@@ -352,7 +359,7 @@ pub fn documents(
         let (document, bytes) = if let Some(row) = view.get_raw(&Invocations::encode_key(&id))? {
             let active = invocation::active(id, Invocations::decode_value(&row)?);
             (Some(Invocation { why: waits::briefly(view, id)?, ..active }), row.len())
-        } else if let Some(row) = view.get_raw(&Completions::encode_key(&id))? {
+        } else if let Some(row) = view.get_resolved(&Completions::encode_key(&id))? {
             (Some(invocation::completed(id, Completions::decode_value(&row)?)), row.len())
         } else {
             (None, 0)
@@ -374,7 +381,7 @@ fn walk(
     budget: &mut Budget,
 ) -> Result<Option<ListCursor>, ReadError> {
     let mut journal_budget = Budget::default();
-    for range in plan.remaining(view, place)? {
+    for range in remaining(plan.ranges(is_listed(view)?), place) {
         let last = range.scan_matches(view, budget, |id, invocation| {
             if plan.filter.matches(id, &invocation, plan.now) {
                 let is_skipped = plan.filter.skips_cancelled && has_failed_after_cancel(view, id, &mut journal_budget)?;

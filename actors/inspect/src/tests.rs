@@ -529,3 +529,32 @@ fn missing_code_is_reported_as_cause() {
     let Cause::Retry { at, failures: 3, failure: Some(_) } = cause(&rows, 1, None).link.cause else { panic!() };
     assert_eq!(at, Time(Millis(7_000)));
 }
+
+#[test]
+fn lists_return_each_result_of_both_forms_once() {
+    let mut stored = MemoryView::default();
+    let outcome = Some(Outcome::failure(Failure::new(500, "no")));
+    let done = |expires_at| CompletionRow { outcome: outcome.clone(), expires_at, ..CompletionRow::default() };
+    stored.put_ordered_result(id(1), &done(9));
+    stored.put::<Completions>(&id(2), &done(8));
+    stored.put_ordered_result(id(3), &done(7));
+    let stored = listed(stored);
+    let whole = |number: u64| (Completions::encode_key(&id(number)), Completions::encode_value(&done(10 - number)));
+
+    let by_id = format!("id={}", id(3));
+    for (filter, numbers) in [("", &[2, 3, 1][..]), ("result=failure", &[1, 2, 3]), (&by_id, &[3])] {
+        let plan = ScanPlan::new(Filter::parse(filter).unwrap(), Millis(1));
+        let mut found = Vec::new();
+        let mut next = Some(ListCursor::Start);
+        while let Some(place) = next {
+            let step = rows(&stored, &plan, &place, 1).unwrap();
+            found.extend(step.found);
+            next = step.next;
+        }
+        assert_eq!(found, Vec::from_iter(numbers.iter().copied().map(whole)), "{filter}");
+    }
+
+    assert_eq!(all(&stored, "", 1, 1), [id(1), id(2), id(3)]);
+    let plan = ScanPlan::new(Filter::default(), Millis(1));
+    assert!(documents(&stored, &plan, &[id(1)]).unwrap()[0].is_some());
+}

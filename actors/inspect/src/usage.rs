@@ -8,7 +8,8 @@ use abide_model::id::{InvocationId, ObjectId};
 use abide_model::protocol::caller;
 use abide_model::quota::QuotaSubject;
 use abide_model::table::{
-    Completions, FieldsPlace, Invocations, Journals, Letters, ObjectRow, Objects, Promises, Table, fields,
+    Completions, FieldsPlace, Invocations, Journals, Letters, ObjectRow, Objects, Promises, Results, Table, fields,
+    result,
 };
 use abide_model::view::{RawView, ReadError, RowKey, View};
 use bytes::Bytes;
@@ -16,7 +17,8 @@ use bytes::Bytes;
 use crate::{Budget, key_after};
 
 /// The measured tables, in key order.
-const TABLES: [u8; 6] = [Invocations::TAG, Completions::TAG, Journals::TAG, Objects::TAG, Promises::TAG, Letters::TAG];
+const TABLES: [u8; 7] =
+    [Invocations::TAG, Completions::TAG, Journals::TAG, Objects::TAG, Promises::TAG, Letters::TAG, Results::TAG];
 /// Rows per step. This is less than an operator's query reads, because measurements run continuously.
 const STEP_ROWS_MAX: usize = 500;
 
@@ -85,7 +87,9 @@ impl UsageScan {
         let mut read = 0;
         let owners = match key[0] {
             Invocations::TAG => Invocations::decode_value(value).map(|row| owners(row.target.as_ref(), &row.caller))?,
-            Completions::TAG => {
+            // Its result counts in its own table.
+            Completions::TAG if result::pointee(key, value).is_some() => Owners::default(),
+            Completions::TAG | Results::TAG => {
                 let row = Completions::decode_value(value)?;
                 // A record without an expiry exists only in the cache of finished flows.
                 if row.expires_at == 0 { Owners::default() } else { owners(row.target.as_ref(), &row.caller) }
@@ -128,7 +132,7 @@ fn journal_owners(view: &dyn RawView, id: InvocationId, read: &mut usize) -> Res
     if let Some(row) = view.get::<Invocations>(&id)? {
         return Ok(owners(row.target.as_ref(), &row.caller));
     }
-    let Some(value) = view.get_raw(&Completions::encode_key(&id))? else { return Ok(Owners::default()) };
+    let Some(value) = view.get_resolved(&Completions::encode_key(&id))? else { return Ok(Owners::default()) };
     *read += value.len();
     let row = Completions::decode_value(&value)?;
     Ok(if row.remembered { Owners::default() } else { owners(row.target.as_ref(), &row.caller) })
@@ -190,6 +194,17 @@ mod tests {
             ObjectRow { state_bytes: 1_000, caller_hash: caller::hash("ann"), collections, ..ObjectRow::default() };
         view.put::<Objects>(&object, &row);
         assert_eq!(measure(&view).0.map(|bytes| bytes / 1_000), [7, 7]);
+    }
+
+    #[test]
+    fn usage_counts_an_ordered_result_and_its_journal_once() {
+        let mut view = MemoryView::default();
+        let id = InvocationId { partition_key: PartitionKey(1), unique: 1 };
+        let target = Some(Target { service: "S".into(), ..Target::default() });
+        let row = CompletionRow { target, expires_at: 9, version: "v".repeat(1_000), ..CompletionRow::default() };
+        view.put_ordered_result(id, &row);
+        view.put::<Journals>(&(id, 0), &JournalRow { payload: vec![0; 2_000].into(), ..JournalRow::default() });
+        assert_eq!(measure(&view).0.map(|bytes| bytes / 1_000), [3, 0]);
     }
 
     #[test]

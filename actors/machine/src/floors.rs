@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::key::KeyWriter;
-use abide_model::table::{Expiries, Table, Timers};
+use abide_model::table::{Expiries, Results, Table, Timers};
 use abide_model::view::RowKey;
 
 /// For each target partition: the outbox has no message below this number.
@@ -21,6 +21,7 @@ pub(crate) type OutboxFloors = BTreeMap<PartitionId, u64>;
 pub(crate) struct Floors {
     timers: u64,
     expiries: u64,
+    results: u64,
 }
 
 impl Floors {
@@ -28,6 +29,7 @@ impl Floors {
         match tag {
             Timers::TAG => Some(&mut self.timers),
             Expiries::TAG => Some(&mut self.expiries),
+            Results::TAG => Some(&mut self.results),
             _ => None,
         }
     }
@@ -46,6 +48,13 @@ impl Floors {
     pub(crate) fn raise<T: Table>(&mut self, due: Millis) {
         if let Some(floor) = self.of(T::TAG) {
             *floor = (*floor).max(due.0);
+        }
+    }
+
+    /// Records that `T` may have rows from `due` on.
+    pub(crate) fn lower<T: Table>(&mut self, due: Millis) {
+        if let Some(floor) = self.of(T::TAG) {
+            *floor = (*floor).min(due.0);
         }
     }
 

@@ -37,6 +37,7 @@ pub(crate) mod record;
 pub(crate) mod refusal;
 pub(crate) mod refused;
 pub(crate) mod removal;
+pub(crate) mod retained;
 pub(crate) mod retries;
 pub(crate) mod route;
 pub(crate) mod schedule;

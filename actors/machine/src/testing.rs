@@ -9,8 +9,8 @@ use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
 use abide_model::journal::JournalReader;
 use abide_model::protocol::{Code, Notification, RawMessage};
 use abide_model::table::{
-    AppliedRow, CompletionRow, Completions, Fields, InvocationRow, Invocations, JournalRow, Journals, ObjectRow,
-    Objects, Status, TimerKey, Timers, fields,
+    AppliedRow, CompletionRow, Completions, Expiries, Fields, InvocationRow, Invocations, JournalRow, Journals,
+    ObjectRow, Objects, Results, Status, TimerKey, Timers, fields,
 };
 pub(crate) use abide_model::testing::MemoryView;
 use bytes::Bytes;
@@ -139,6 +139,14 @@ impl World {
 
     pub(crate) fn completion(&self, id: InvocationId) -> CompletionRow {
         self.rows.row::<Completions>(&id).unwrap_or_else(|| panic!("{id} has no kept result"))
+    }
+
+    /// Returns the due times of the expiry index and of the ordered results, in ascending order.
+    pub(crate) fn expiry_times(&self) -> Vec<Millis> {
+        let mut times: Vec<_> = self.rows.all::<Expiries>().into_iter().map(|(key, _)| key.due).collect();
+        times.extend(self.rows.all::<Results>().into_iter().map(|((due, _), _)| due));
+        times.sort_unstable();
+        times
     }
 
     pub(crate) fn codes(&self, id: InvocationId) -> Vec<Code> {

@@ -13,8 +13,8 @@ use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::level;
 use abide_model::limits::{NUMBERS_SKIPPED_MIN, SizeLimits};
 use abide_model::quota::Quotas;
-use abide_model::table::{InvocationRow, Invocations, Journals, Objects, Table};
-use abide_model::view::{RawView, ReadError, RowKey, View as _, WriteOp};
+use abide_model::table::{Completions, InvocationRow, Invocations, Journals, Objects, Results, Table, result};
+use abide_model::view::{RawView, ReadError, RowKey, View as _, WriteOp, decode_row};
 use bytes::Bytes;
 
 use crate::decoded::DecodedFlows;
@@ -211,7 +211,9 @@ impl<'v> Txn<'v> {
     /// As [`Txn::get`], with the encoded key.
     pub(crate) fn get_at<T: Table>(&self, key: &RowKey) -> Result<Option<T::Value>, ReadError> {
         match self.writes.get(key) {
-            Some(WriteOp::Put(value) | WriteOp::Insert(value)) => T::decode_value(value).map(Some),
+            Some(WriteOp::Put(value) | WriteOp::Insert(value)) => {
+                decode_row::<T>(key, value, |target| self.get_raw(target)).map(Some)
+            }
             Some(WriteOp::Delete) => Ok(None),
             None => {
                 let stored = self.view.get_raw(key)?;
@@ -219,7 +221,7 @@ impl<'v> Txn<'v> {
                     self.read_object.replace(Some((key.clone(), stored.clone())));
                 }
                 let Some(value) = stored else { return Ok(None) };
-                let row = T::decode_value(&value)?;
+                let row = decode_row::<T>(key, &value, |target| self.get_raw(target))?;
                 if T::TAG == Invocations::TAG {
                     self.read.replace(Some((key.clone(), value)));
                 }
@@ -228,16 +230,36 @@ impl<'v> Txn<'v> {
         }
     }
 
+    /// Returns an encoded row, with this command's writes.
+    fn get_raw(&self, key: &RowKey) -> Result<Option<Bytes>, ReadError> {
+        match self.writes.get(key) {
+            Some(WriteOp::Put(value) | WriteOp::Insert(value)) => Ok(Some(value.clone())),
+            Some(WriteOp::Delete) => Ok(None),
+            None => self.before(key),
+        }
+    }
+
     /// As [`Txn::get`], but keeps the row until the end of the command, so that [`Txn::changed`] need not read it again.
     pub(crate) fn get_for_change<T: Table>(&mut self, key: &T::Key) -> Result<Option<T::Value>, ReadError> {
         let key = T::encode_key(key);
-        if self.writes.get(&key).is_some() {
-            return self.get_at::<T>(&key);
+        let Some(value) = self.get_raw_for_change(&key)? else { return Ok(None) };
+        decode_row::<T>(&key, &value, |target| self.get_raw_for_change(target)).map(Some)
+    }
+
+    /// As [`Txn::get_for_change`], with the encoded key and value. It does not follow a pointer.
+    pub(crate) fn get_raw_for_change(&mut self, key: &RowKey) -> Result<Option<Bytes>, ReadError> {
+        let value = self.get_raw(key)?;
+        if let Some(stored) = value.as_ref().filter(|_| self.writes.get(key).is_none()) {
+            self.read_for_change.insert(key.clone(), stored.clone());
         }
-        let Some(value) = self.view.get_raw(&key)? else { return Ok(None) };
-        let row = T::decode_value(&value)?;
-        self.read_for_change.insert(key, value);
-        Ok(Some(row))
+        Ok(value)
+    }
+
+    /// Keeps a row that a scan found in [`Results`] before this command. Its key implies its pointer, so
+    /// [`Txn::get_for_change`] then reads neither of them.
+    pub(crate) fn keep_scanned_result(&mut self, expires_at: Millis, id: InvocationId, value: Bytes) {
+        self.read_for_change.insert(Completions::encode_key(&id), result::pointer(expires_at));
+        self.read_for_change.insert(Results::encode_key(&(expires_at, id)), value);
     }
 
     /// Returns whether a row exists, without decoding it.
@@ -310,6 +332,11 @@ impl<'v> Txn<'v> {
         self.floors.note(&key);
         self.may_relist |= T::TAG == Invocations::TAG;
         self.writes.add(key, WriteOp::Insert(value));
+    }
+
+    /// Inserts the row of [`Completions`] for a new row of [`Results`].
+    pub(crate) fn insert_pointer(&mut self, id: InvocationId, expires_at: Millis) {
+        self.writes.add(Completions::encode_key(&id), WriteOp::Insert(result::pointer(expires_at)));
     }
 
     /// Returns this command's writes to `T`. Unlike [`Txn::changed`], it reads nothing.
@@ -390,6 +417,21 @@ impl<'v> Txn<'v> {
         self.view.scan_bytes::<T>(from, to, &mut |key, value| {
             if visit(key, value) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })
+    }
+
+    /// As [`Txn::visit_before`], with the encoded rows. It follows no pointer.
+    pub(crate) fn visit_raw_before(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        mut visit: impl FnMut(&[u8], &Bytes) -> Result<bool, ReadError>,
+    ) -> Result<(), ReadError> {
+        let mut continues = Ok(true);
+        self.view.scan_raw(from, to, &mut |key, value| {
+            continues = visit(key, value);
+            if matches!(continues, Ok(true)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        continues.map(drop)
     }
 
     /// Returns all keys between two encoded keys, including this command's writes.

@@ -14,7 +14,7 @@
 //! | 13 | `80b251e5` | changes of code, erasure, `authorize`, indexes, feeds, transactions, packed journals, turns of deployments |
 //! | 14 | `ce7490c0` | holds |
 //! | 15 | `be1b82d6` | the order of sent transactions, held parts, cancellation of waiting timers, handovers, active builds |
-//! | 16 | – | the rules of the current release |
+//! | 16 | – | results in the order of their expiry, and the other rules of the current release |
 //!
 //! No release wrote levels 2 to 7.
 

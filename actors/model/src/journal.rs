@@ -10,7 +10,8 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::id::InvocationId;
-use crate::limits::PACKED_JOURNAL_BYTES_MAX;
+use crate::level;
+use crate::limits::{ORDERED_PACKED_JOURNAL_BYTES_MAX, PACKED_JOURNAL_BYTES_MAX};
 use crate::table::{JournalRow, Journals};
 use crate::view::{RawView, ReadError, View};
 
@@ -23,10 +24,12 @@ struct PackedJournal {
     entries: Vec<JournalRow>,
 }
 
-/// Returns whether a journal of this size is packed. Replicas must agree, so a change needs a feature level.
+/// Returns whether an entry of the feature level `version` packs a journal of this size.
 #[must_use]
-pub fn is_packable(entry_count: u32, payload_bytes: u64) -> bool {
-    payload_bytes + u64::from(entry_count) * PACKED_ENTRY_OVERHEAD_BYTES <= PACKED_JOURNAL_BYTES_MAX
+pub fn is_packable(version: u8, entry_count: u32, payload_bytes: u64) -> bool {
+    let bytes_max =
+        if version >= level::ORDERED_RESULTS { ORDERED_PACKED_JOURNAL_BYTES_MAX } else { PACKED_JOURNAL_BYTES_MAX };
+    payload_bytes + u64::from(entry_count) * PACKED_ENTRY_OVERHEAD_BYTES <= bytes_max
 }
 
 #[must_use]

@@ -87,6 +87,8 @@ pub const JOURNAL_ENTRIES_TO_END: u32 = 1_000;
 pub const JOURNAL_ENTRIES_FOR_FLOW: u32 = 1_000;
 /// Maximum size of a journal that is stored in its completion row, as counted by [`crate::journal::is_packable`].
 pub const PACKED_JOURNAL_BYTES_MAX: u64 = 16 << 10;
+/// The same since [`crate::level::ORDERED_RESULTS`]. It fits a journal that reads and writes a state of 16 KiB.
+pub const ORDERED_PACKED_JOURNAL_BYTES_MAX: u64 = 48 << 10;
 /// Maximum consecutive steps of a flow with `eager_steps` that have started and lack a committed result.
 pub const UNCOMMITTED_STEPS_MAX: usize = 16;
 /// Maximum bytes of uncommitted results beside which such a step starts.

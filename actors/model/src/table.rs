@@ -8,7 +8,7 @@
 //! |---|---|---|---|
 //! | 01 | [`Applied`] | – | how far the log is applied |
 //! | 02 | [`Invocations`] | invocation | an invocation that is not completed |
-//! | 03 | [`Completions`] | invocation | the retained result of a completed invocation |
+//! | 03 | [`Completions`] | invocation | the retained result of a completed invocation, or a [pointer](result) to it |
 //! | 04 | [`Journals`] | invocation, index u32 | a journal entry |
 //! | 05 | [`Objects`] | service, key | version of the state, bounds of the mailbox, small state |
 //! | 06 | [`States`] | service, key, field | the value of a field of larger state |
@@ -80,6 +80,7 @@ pub mod key;
 mod listing;
 mod owner;
 mod restored;
+pub mod result;
 mod row;
 mod takeover;
 
@@ -218,7 +219,7 @@ table! {
     |key, _value| RowOwner::invocation(*key)
 }
 table! {
-    /// Results that are kept.
+    /// Retained results by id. Typed reads follow the [pointers](result) among the rows.
     Completions, 0x03, "completions", InvocationId => CompletionRow,
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
     |key, _value| RowOwner::invocation(*key)
@@ -778,6 +779,7 @@ pub struct ExpiryKey {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Expiry {
     /// The result of a completed invocation, with its journal; of a workflow's `run` also its state and promises.
+    /// A row of [`Results`] needs no such entry.
     Completion(InvocationId),
     /// The journal of a completed invocation; its result stays.
     Journal(InvocationId),

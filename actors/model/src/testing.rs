@@ -6,7 +6,8 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 
-use crate::table::Table;
+use crate::id::{InvocationId, Millis};
+use crate::table::{CompletionRow, Completions, Results, Table, result};
 use crate::view::{RawView, ReadError, RowKey, View, Write, WriteOp};
 
 /// Tables in an ordered map.
@@ -16,6 +17,12 @@ pub struct MemoryView(pub BTreeMap<RowKey, Bytes>);
 impl MemoryView {
     pub fn put<T: Table>(&mut self, key: &T::Key, value: &T::Value) {
         self.0.insert(T::encode_key(key), T::encode_value(value));
+    }
+
+    /// Stores a result in [`Results`], with its pointer.
+    pub fn put_ordered_result(&mut self, id: InvocationId, row: &CompletionRow) {
+        self.0.insert(Completions::encode_key(&id), result::pointer(Millis(row.expires_at)));
+        self.put::<Results>(&(Millis(row.expires_at), id), row);
     }
 
     /// # Panics

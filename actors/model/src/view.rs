@@ -5,12 +5,38 @@
 
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
+
 pub use crate::raw::{RawView, ReadError, RowKey, Write, WriteOp};
-use crate::table::Table;
+use crate::table::{Completions, Table, result};
 
 /// Rows of table `T` in key order.
 pub type KeyedRows<T> = Vec<KeyedRow<T>>;
 pub type KeyedRow<T> = (<T as Table>::Key, <T as Table>::Value);
+
+/// Decodes a stored row of `T`. If it is a [pointer](result), `read` fetches the row that holds its value.
+///
+/// # Errors
+/// [`ReadError`] when `read` fails or finds no row, or when the value does not decode.
+#[inline]
+pub fn decode_row<T: Table>(
+    key: &[u8],
+    value: &Bytes,
+    read: impl FnOnce(&RowKey) -> Result<Option<Bytes>, ReadError>,
+) -> Result<T::Value, ReadError> {
+    // Other tables pay nothing, because the compiler decides this condition.
+    if T::TAG == Completions::TAG { T::decode_value(&follow(key, value, read)?) } else { T::decode_value(value) }
+}
+
+/// Returns the encoded value of a stored row of any table. If it is a [pointer](result), `read` fetches that value.
+fn follow(
+    key: &[u8],
+    value: &Bytes,
+    read: impl FnOnce(&RowKey) -> Result<Option<Bytes>, ReadError>,
+) -> Result<Bytes, ReadError> {
+    let Some(target) = result::pointee(key, value) else { return Ok(value.clone()) };
+    read(&target)?.ok_or_else(|| ReadError(format!("a pointer leads to the missing result {:02x?}", &target[..])))
+}
 
 /// Typed reads over a [`RawView`]. A range includes `from` and excludes `to`.
 ///
@@ -18,7 +44,24 @@ pub type KeyedRow<T> = (<T as Table>::Key, <T as Table>::Value);
 pub trait View: RawView {
     /// Returns the row of table `T` at `key`.
     fn get<T: Table>(&self, key: &T::Key) -> Result<Option<T::Value>, ReadError> {
-        self.get_raw(&T::encode_key(key))?.map(|bytes| T::decode_value(&bytes)).transpose()
+        let key = T::encode_key(key);
+        self.get_raw(&key)?.map(|value| self.decode_stored::<T>(&key, &value)).transpose()
+    }
+
+    /// Decodes a row of `T` that a raw read of this view has returned. It follows a [pointer](result).
+    #[inline]
+    fn decode_stored<T: Table>(&self, key: &[u8], value: &Bytes) -> Result<T::Value, ReadError> {
+        decode_row::<T>(key, value, |target| self.get_raw(target))
+    }
+
+    /// As [`View::decode_stored`] for a row of any table, but the value stays encoded.
+    fn resolve(&self, key: &[u8], value: &Bytes) -> Result<Bytes, ReadError> {
+        follow(key, value, |target| self.get_raw(target))
+    }
+
+    /// As [`RawView::get_raw`], but it follows a [pointer](result).
+    fn get_resolved(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        self.get_raw(key)?.map(|value| self.resolve(key, &value)).transpose()
     }
 
     /// Returns whether table `T` has any row.
@@ -84,7 +127,7 @@ pub trait View: RawView {
     ) -> Result<(), ReadError> {
         let mut failed = None;
         self.scan_raw(from, to, &mut |key, value| match T::decode_key(key)
-            .and_then(|key| Ok((key, T::decode_value(value)?)))
+            .and_then(|decoded| Ok((decoded, self.decode_stored::<T>(key, value)?)))
         {
             Ok((key, value)) => visit(key, value),
             Err(error) => {

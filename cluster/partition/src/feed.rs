@@ -1,6 +1,6 @@
 //! Collects the changed rows of invocations while a reader keeps an index of them. Without a reader it does nothing.
 
-use abide_model::table::{CompletionRow, Completions, Invocations, Table};
+use abide_model::table::{CompletionRow, Completions, Invocations, Results, Table, result};
 use abide_model::view::{RowKey, Write, WriteOp};
 use bytes::Bytes;
 
@@ -11,6 +11,8 @@ const FEED_BYTES_MAX: usize = 16 << 20;
 const SHARED_ROW_BYTES_MAX: usize = 1 << 10;
 
 /// Rows of [`Invocations`] and [`Completions`] in the order of their changes. A removed row has no value.
+///
+/// An ordered result appears in the place of its pointer.
 pub type ChangedRows = Vec<(RowKey, Option<Bytes>)>;
 
 /// A request of the feed's only reader.
@@ -45,13 +47,10 @@ impl ChangeFeed {
         if self.rows.is_none() {
             return;
         }
-        for write in writes.iter().filter(|it| matches!(it.key.first(), Some(&(Invocations::TAG | Completions::TAG)))) {
-            self.push(|| match &write.op {
-                WriteOp::Put(value) | WriteOp::Insert(value) => {
-                    (write.key.clone(), Some(listed_part(&write.key, value)))
-                }
-                WriteOp::Delete => (write.key.clone(), None),
-            });
+        for write in writes {
+            if let Some(change) = listed_change(write) {
+                self.push(|| change);
+            }
         }
     }
 
@@ -66,10 +65,24 @@ impl ChangeFeed {
     }
 }
 
-/// Returns a row without its packed journal, which no list needs and which would fill the feed.
-fn listed_part(key: &RowKey, value: &Bytes) -> Bytes {
+fn listed_change(Write { key, op }: &Write) -> Option<(RowKey, Option<Bytes>)> {
+    match (*key.first()?, op) {
+        (Invocations::TAG | Completions::TAG, WriteOp::Delete) => Some((key.clone(), None)),
+        (Invocations::TAG, WriteOp::Put(value) | WriteOp::Insert(value)) => Some((key.clone(), Some(value.clone()))),
+        (Completions::TAG, WriteOp::Put(value) | WriteOp::Insert(value)) => {
+            result::pointee(key, value).is_none().then(|| (key.clone(), Some(listed_part(value))))
+        }
+        (Results::TAG, WriteOp::Put(value) | WriteOp::Insert(value)) => {
+            let (_, id) = Results::decode_key(key).ok()?;
+            Some((Completions::encode_key(&id), Some(listed_part(value))))
+        }
+        _ => None,
+    }
+}
+
+/// Returns a result without its packed journal, which no list needs and which would fill the feed.
+fn listed_part(value: &Bytes) -> Bytes {
     if value.len() > SHARED_ROW_BYTES_MAX
-        && key.first() == Some(&Completions::TAG)
         && let Ok(row) = Completions::decode_value(value)
         && !row.packed_journal.is_empty()
     {
@@ -80,7 +93,25 @@ fn listed_part(key: &RowKey, value: &Bytes) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+    use abide_model::id::{InvocationId, Millis, PartitionKey};
+
     use super::*;
+
+    #[test]
+    fn ordered_result_appears_under_its_id() {
+        let id = InvocationId { partition_key: PartitionKey(1), unique: 1 };
+        let by_id = |op| Write { key: Completions::encode_key(&id), op };
+        let ordered = |op| Write { key: Results::encode_key(&(Millis(9), id)), op };
+        let row = Results::encode_value(&CompletionRow { expires_at: 9, ..CompletionRow::default() });
+        let mut feed = ChangeFeed::default();
+        feed.serve(FeedRequest::Start);
+        feed.record(&[by_id(WriteOp::Insert(result::pointer(Millis(9)))), ordered(WriteOp::Insert(row.clone()))]);
+        // The result becomes whole, and then expires.
+        feed.record(&[by_id(WriteOp::Put(row.clone())), ordered(WriteOp::Delete)]);
+        feed.record(&[by_id(WriteOp::Delete)]);
+        let expected = [Some(row.clone()), Some(row), None].map(|value| (Completions::encode_key(&id), value));
+        assert_eq!(feed.serve(FeedRequest::Collect).unwrap(), expected);
+    }
 
     #[test]
     fn feed_omits_large_packed_journals() {

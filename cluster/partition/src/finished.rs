@@ -22,7 +22,7 @@ use abide_model::effect::Effect;
 use abide_model::erasure::KeySelection;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{
-    CompletionRow, Completions, Empty, Failures, Invocations, Journals, Listing, Listings, Table,
+    CompletionRow, Completions, Empty, Failures, Invocations, Journals, Listing, Listings, Results, Table, result,
 };
 use abide_model::view::{RawView, ReadError, RowKey, View, WriteOp};
 use bytes::Bytes;
@@ -81,6 +81,8 @@ struct CachedFlow {
     journal: CachedJournal,
     /// Whether the tables keep its result.
     is_stored: bool,
+    /// The key of its result in [`Results`], if it has one. The cache then replaces that row and not its pointer.
+    ordered_key: Option<RowKey>,
     listing: Option<RowKey>,
 }
 
@@ -148,6 +150,7 @@ impl FinishedFlows {
                 Some(&Failures::TAG) => had_failures |= matches!(write.op, WriteOp::Delete),
                 // The completion row changed, so the cached flow is stale: an operator purged it, or its id was reused.
                 Some(&Completions::TAG) => self.forget(Completions::decode_key(&write.key)?),
+                Some(&Results::TAG) => self.forget(Results::decode_key(&write.key)?.1),
                 _ => {}
             }
         }
@@ -214,10 +217,11 @@ impl FinishedFlows {
         let unstored = transition.unstored.iter().filter(|(key, _)| (&last.0..&last.1).contains(&key));
         journal.extend(unstored.map(|(_, entry)| entry.clone()));
         let class = usize::from(row.has_failures || matches!(outcome.kind, Some(OutcomeKind::Failure(_))));
-        let kept = transition.writes.iter().find(|write| *write.key == *Completions::encode_key(&id));
-        let record = match kept.map(|write| &write.op) {
-            Some(WriteOp::Put(value) | WriteOp::Insert(value)) => Completions::decode_value(value)?,
-            Some(WriteOp::Delete) | None => row.completion(row.target.clone(), outcome.clone(), now),
+        let key = Completions::encode_key(&id);
+        let ordered_key = written(transition, &key).and_then(|value| result::pointee(&key, value));
+        let record = match written(transition, ordered_key.as_ref().unwrap_or(&key)) {
+            Some(value) => Completions::decode_value(value)?,
+            None => row.completion(row.target.clone(), outcome.clone(), now),
         };
         let journal_len = u32::try_from(journal.len()).unwrap_or(u32::MAX);
         let is_stored = record.expires_at > 0;
@@ -225,7 +229,7 @@ impl FinishedFlows {
         let completion = Completions::encode_value(&CompletionRow { journal_len, remembered: true, ..record });
         let journal = CachedJournal::new(&journal);
         self.count += 1;
-        self.add(id, CachedFlow { number: self.count, class, completion, journal, is_stored, listing });
+        self.add(id, CachedFlow { number: self.count, class, completion, journal, is_stored, ordered_key, listing });
         Ok(())
     }
 
@@ -264,13 +268,28 @@ impl FinishedFlows {
 
     fn row(&self, key: &[u8]) -> Option<Bytes> {
         match *key.first()? {
-            Completions::TAG => Some(self.flows.get(&Completions::decode_key(key).ok()?)?.completion.clone()),
+            Completions::TAG => {
+                let flow = self.flows.get(&Completions::decode_key(key).ok()?)?;
+                flow.ordered_key.is_none().then(|| flow.completion.clone())
+            }
+            Results::TAG => {
+                let flow = self.flows.get(&Results::decode_key(key).ok()?.1)?;
+                (flow.ordered_key.as_deref() == Some(key)).then(|| flow.completion.clone())
+            }
             Journals::TAG => {
                 let (id, index) = Journals::decode_key(key).ok()?;
                 self.flows.get(&id)?.journal.row(index as usize)
             }
             _ => None,
         }
+    }
+}
+
+/// Returns the value that `transition` stores under `key`.
+fn written<'t>(transition: &'t Transition, key: &RowKey) -> Option<&'t Bytes> {
+    match &transition.writes.iter().find(|write| write.key == *key)?.op {
+        WriteOp::Put(value) | WriteOp::Insert(value) => Some(value),
+        WriteOp::Delete => None,
     }
 }
 
@@ -297,7 +316,13 @@ impl RawView for InspectionView<'_> {
         let empty;
         let cached: &mut dyn Iterator<Item = (RowKey, &Bytes)> = match from.first() {
             Some(&Completions::TAG) => {
-                &mut self.finished.flows.iter().map(|(id, flow)| (Completions::encode_key(id), &flow.completion))
+                let whole = self.finished.flows.iter().filter(|(_, flow)| flow.ordered_key.is_none());
+                &mut whole.map(|(id, flow)| (Completions::encode_key(id), &flow.completion))
+            }
+            Some(&Results::TAG) => {
+                return self.tables.scan_raw(from, to, &mut |key, value| {
+                    visit(key, self.finished.row(key).as_ref().unwrap_or(value))
+                });
             }
             Some(&Listings::TAG) => {
                 empty = Listings::encode_value(&Empty {});
@@ -421,6 +446,34 @@ mod tests {
         assert!(view.get::<Journals>(&(id(2), 1)).unwrap().is_some());
         assert_eq!(view.get::<Journals>(&(id(2), 2)).unwrap().map(|entry| entry.code()), Some(Code::OUTPUT));
         assert!(view.get::<Journals>(&(id(2), 3)).unwrap().is_none());
+    }
+
+    #[test]
+    fn cached_flow_replaces_its_ordered_result_until_that_changes() {
+        let mut before = MemoryView::default();
+        let target = Target { form: Form::Flow as i32, ..Target::default() };
+        before.put::<Invocations>(&id(1), &InvocationRow { target: Some(target.clone()), ..InvocationRow::default() });
+        let mut after = MemoryView::default();
+        let stored = CompletionRow { expires_at: 9, ..CompletionRow::default() };
+        after.put_ordered_result(id(1), &stored);
+        let mut writes = vec![Write { key: Invocations::encode_key(&id(1)), op: WriteOp::Delete }];
+        writes.extend(after.0.clone().into_iter().map(|(key, value)| Write { key, op: WriteOp::Insert(value) }));
+        let origin = Default::default();
+        let effects =
+            vec![Effect::Completed { invocation: id(1), target, outcome: success(), expires_at: None, origin }];
+        let mut finished = FinishedFlows::new(1 << 20);
+        finished.take(&before, &Transition { writes, effects, unstored: Vec::new() }, Millis(1)).unwrap();
+
+        let view = InspectionView { tables: &after, finished: &finished };
+        let cached = CompletionRow { remembered: true, ..stored.clone() };
+        assert_eq!(view.get_raw(&Completions::encode_key(&id(1))).unwrap(), Some(result::pointer(Millis(9))));
+        assert_eq!(view.all::<Completions>().unwrap(), [(id(1), cached.clone())]);
+        assert_eq!(view.all::<Results>().unwrap(), [((Millis(9), id(1)), cached)]);
+
+        let key = Results::encode_key(&(Millis(9), id(1)));
+        let writes = vec![Write { key, op: WriteOp::Put(Results::encode_value(&stored)) }];
+        finished.take(&after, &Transition { writes, ..Transition::default() }, Millis(2)).unwrap();
+        assert!(finished.flows.is_empty());
     }
 
     #[test]

@@ -160,7 +160,7 @@ impl<'a> InvocationScan<'a> {
             })
         } else {
             ranges.iter().try_for_each(|range| {
-                rows::<Completions>(scan, view, range, |scan, id, row| self.push_result(scan, view, id, row))
+                source::results(scan, view, range, |scan, id, row| self.push_result(scan, view, id, row))
             })
         }
     }

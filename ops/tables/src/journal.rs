@@ -104,7 +104,7 @@ fn visit_entries(
             })?;
         }
         for range in &result_ranges[&partition] {
-            rows::<Completions>(scan, view, range, |scan, id, result| {
+            source::results(scan, view, range, |scan, id, result| {
                 if result.packed_journal.is_empty() {
                     return Ok(());
                 }

@@ -11,8 +11,8 @@ use abide_engine::request::Freshness;
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
 use abide_model::protocol::Failure;
 use abide_model::protocol::scope::Scope;
-use abide_model::table::Table as StoredTable;
 use abide_model::table::key::KeyWriter;
+use abide_model::table::{CompletionRow, Completions, Results, Table as StoredTable, result};
 use abide_model::view::{RawView, RowKey, View as _};
 use abide_sql::{Cell, ColumnType, Domain, Scan, SqlColumn, SqlError, SqlErrorKind, Table};
 use axum::Router;
@@ -21,6 +21,8 @@ use tokio::runtime::Handle;
 
 /// Maximum combinations of services and keys that are looked up one by one.
 const LOOKUPS_MAX: usize = 50_000;
+/// Pointers that a scan of results skips between two checks of its pace.
+const PACE_POINTERS: u64 = 1_024;
 
 /// The name and type of a column, and its value in a row of type `R`.
 pub(super) type ColumnSpec<R> = (&'static str, ColumnType, for<'a> fn(&'a R) -> Cell<'a>);
@@ -180,8 +182,38 @@ pub(super) fn rows<T: StoredTable>(
     mut visit: impl FnMut(&mut Scan, T::Key, T::Value) -> ScanResult,
 ) -> ScanResult {
     raw_rows(scan, view, range, |scan, key, value| {
-        visit(scan, T::decode_key(key).map_err(unavailable)?, T::decode_value(value).map_err(unavailable)?)
+        visit(scan, T::decode_key(key).map_err(unavailable)?, view.decode_stored::<T>(key, value).map_err(unavailable)?)
     })
+}
+
+/// Visits the results in a range of [`Completions`]. A scan of all results follows no pointer, and has no order by id.
+pub(super) fn results(
+    scan: &mut Scan,
+    view: &dyn RawView,
+    range: &KeyRange,
+    mut visit: impl FnMut(&mut Scan, InvocationId, CompletionRow) -> ScanResult,
+) -> ScanResult {
+    if *range != Completions::whole() {
+        return rows::<Completions>(scan, view, range, visit);
+    }
+    rows::<Results>(scan, view, &Results::whole(), |scan, (_, id), row| visit(scan, id, row))?;
+
+    let mut pointers = 0_u64;
+    let mut visit_whole = |key: &[u8], value: &Bytes| {
+        // The query's limit on rows has counted the result of a pointer.
+        let Some(id) = result::held_by(key, value).map_err(unavailable)? else {
+            pointers += 1;
+            return if pointers.is_multiple_of(PACE_POINTERS) { scan.pace() } else { Ok(()) };
+        };
+        scan.count_read()?;
+        visit(scan, id, Completions::decode_value(value).map_err(unavailable)?)
+    };
+    let mut visited = Ok(());
+    let scanned = view.scan_raw(&range.0, &range.1, &mut |key, value| {
+        visited = visit_whole(key, value);
+        if visited.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+    scanned.map_err(unavailable).and(visited)
 }
 
 pub(super) fn get<T: StoredTable>(view: &dyn RawView, key: &T::Key) -> ScanResult<Option<T::Value>> {

@@ -20,6 +20,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("Applied", NoData),
     ("Invocations", Scanned),
     ("Completions", Scanned),
+    ("Results", Follows(&["Completions"])),
     ("Journals", Follows(&["Invocations", "Completions"])),
     ("Objects", Scanned),
     ("States", Follows(&["Objects"])),

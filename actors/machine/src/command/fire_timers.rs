@@ -11,7 +11,9 @@ use abide_model::table::{Completions, Invocations, Status, Table, TimerKey, Time
 use abide_model::view::{ReadError, View as _};
 
 use crate::rule::sleeps::slept;
-use crate::rule::{accept, erasure, expiry, lease, notify, part, postpone, retries, schedule, start, takeover, trace};
+use crate::rule::{
+    accept, erasure, expiry, lease, notify, part, postpone, retained, retries, schedule, start, takeover, trace,
+};
 use crate::txn::Txn;
 
 pub(super) fn apply(txn: &mut Txn<'_>) -> Result<(), ReadError> {
@@ -55,7 +57,7 @@ fn fire(txn: &mut Txn<'_>, timer: TimerKey) -> Result<(), ReadError> {
     }
     if timer.kind == TimerKind::Expire {
         if let Some(row) = txn.get::<Completions>(&id)?.filter(|row| row.expires_at == timer.due.0) {
-            txn.delete::<Completions>(&id);
+            retained::remove(txn, id)?;
             erasure::results::on_removed(txn, id, row.target.as_ref())?;
         }
         return Ok(());

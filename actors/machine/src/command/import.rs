@@ -20,14 +20,14 @@ use abide_model::import::{
 };
 use abide_model::protocol::{SIGNAL_CANCEL, SignalId};
 use abide_model::table::{
-    AwayKeys, CompletionRow, Completions, Empty, ErasedRequests, Expiry, ExpiryKey, ImportAliases, ImportLinks,
-    InvocationRow, Invocations, ObjectRow, Objects, Status, TimerKey,
+    AwayKeys, CompletionRow, Completions, Empty, ErasedRequests, ImportAliases, ImportLinks, InvocationRow,
+    Invocations, ObjectRow, Objects, Status, TimerKey,
 };
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use crate::rule::complete::{self, EndCause, Record};
-use crate::rule::{accept, away, erasure, expiry, promise, refusal, route, signal, start, state};
+use crate::rule::{accept, away, erasure, promise, refusal, retained, route, signal, start, state};
 use crate::txn::Txn;
 
 /// The [`StateVersion::writer`] of imported state. No activation has it, because terms start at 1.
@@ -180,9 +180,8 @@ fn store_result(txn: &mut Txn<'_>, result: ImportedResult) -> Result<Answer, Rea
         retention_ms,
         ..CompletionRow::default()
     };
-    txn.insert::<Completions>(&id, &row);
+    retained::insert(txn, id, &row);
     erasure::results::on_retained(txn, id, &target);
-    expiry::set(txn, ExpiryKey { due, what: Expiry::Completion(id) });
     Ok(Answer::Done)
 }
 

@@ -3,11 +3,11 @@
 
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;
-use abide_model::table::{ActiveBuilds, Direction, Expiries, Outbox, Sequences, Table, Timers};
+use abide_model::table::{ActiveBuilds, Direction, Outbox, Sequences, Table, Timers};
 use abide_model::view::{ReadError, View as _};
 use prost::Message as _;
 
-use crate::rule::{takeover, waiters};
+use crate::rule::{expiry, takeover, waiters};
 use crate::txn::Txn;
 
 /// Maximum messages that the command reads from the outbox, besides the first one for each target.
@@ -29,9 +29,8 @@ pub(super) fn apply(txn: &mut Txn<'_>, build: Option<u64>) -> Result<(), ReadErr
     if let Some((key, _)) = txn.view_before().first::<Timers>(&from, &to)? {
         txn.emit(Effect::TimerSet { due: key.due });
     }
-    let (from, to) = Expiries::whole();
-    if let Some((key, _)) = txn.view_before().first::<Expiries>(&from, &to)? {
-        txn.emit(Effect::TimerSet { due: key.due });
+    if let Some(due) = expiry::first_due(txn)? {
+        txn.emit(Effect::TimerSet { due });
     }
     Ok(())
 }

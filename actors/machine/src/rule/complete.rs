@@ -7,14 +7,16 @@ use abide_model::level;
 use abide_model::protocol::credentials::{self, is_credential, is_secret};
 use abide_model::protocol::{Code, Failure, Input, RawMessage, Value};
 use abide_model::table::{
-    CompletionRow, Completions, Expiry, ExpiryKey, Failures, InvocationRow, Invocations, JournalRow, Journals, Ready,
-    Status, TimerKey, Timers,
+    CompletionRow, Expiry, ExpiryKey, Failures, InvocationRow, Invocations, JournalRow, Journals, Ready, Status,
+    TimerKey, Timers,
 };
 use abide_model::view::ReadError;
 
 use super::packing::{self, RetainedJournal};
 use super::sleeps::OpenSleeps;
-use super::{collection, edit, erasure, expiry, letter, mailbox, named_timer, notify, part, permit, prepared, trace};
+use super::{
+    collection, edit, erasure, expiry, letter, mailbox, named_timer, notify, part, permit, prepared, retained, trace,
+};
 use crate::txn::Txn;
 
 /// The cause of a completion, which determines the effects sent to the host.
@@ -232,9 +234,8 @@ fn retain(
         last_failure: last_failure.cloned().map(Box::new),
         ..row.completion(Some(target.clone()), outcome.clone(), txn.now())
     };
-    txn.insert::<Completions>(&id, &record);
+    retained::insert(txn, id, &record);
     erasure::results::on_retained(txn, id, target);
-    expiry::set(txn, ExpiryKey { due: expires_at, what: Expiry::Completion(id) });
     if journal_goes_first {
         expiry::set(txn, ExpiryKey { due: journal_expires_at, what: Expiry::Journal(id) });
     }

@@ -59,7 +59,7 @@ pub(crate) fn carry_out(txn: &mut Txn<'_>, control: &Control) -> Result<Answer, 
         }
         Verb::Purge if erasure::remains::forget(txn, id)? => Ok(Answer::Done),
         Verb::Purge => completed(txn, id, "purged", purge::purge),
-        Verb::PurgeJournal => completed(txn, id, "purged", |txn, id, row| Ok(purge::purge_journal(txn, id, row))),
+        Verb::PurgeJournal => completed(txn, id, "purged", purge::purge_journal),
         Verb::Restart => match txn.get::<Invocations>(&id)? {
             Some(row) if !has_started(&row) => Ok(refusal::not_started(format!(
                 "invocation {id} is {} and has not started: there is nothing to restart yet",

@@ -1,5 +1,7 @@
 //! Runs the due entries of the expiry index, and removes results that an operator purges.
 //!
+//! Each row of [`Results`] counts as an entry of the index, so both tables share one order and the limits of a command.
+//!
 //! Some entries continue work that is too large for one command: erasures, the chunks of indexes and feeds, and the
 //! waking of waiters. Others end the cooling of a permit. The rest remove retained data:
 //!
@@ -18,11 +20,13 @@ use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::{EXPIRED_ROWS_PER_COMMAND_SOFT_MAX, EXPIRIES_PER_COMMAND_MAX};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
-    CompletionRow, Completions, Empty, Erasures, Expiries, Expiry, ExpiryKey, Journals, Objects, Receipts, Table,
+    CompletionRow, Completions, Empty, Erasures, Expiries, Expiry, ExpiryKey, Journals, Objects, Receipts, Results,
+    Table,
 };
-use abide_model::view::{ReadError, View as _};
+use abide_model::view::ReadError;
+use bytes::Bytes;
 
-use super::{collection, erasure, feed, limit, promise, state, waiters};
+use super::{collection, erasure, feed, limit, promise, retained, state, waiters};
 use crate::txn::Txn;
 
 /// The number of waiting entries at which a pause ends. Calls wait while the command reads their results.
@@ -34,34 +38,100 @@ pub(crate) fn set(txn: &mut Txn<'_>, key: ExpiryKey) {
     txn.emit(Effect::TimerSet { due: key.due });
 }
 
+/// Returns the time of the first entry.
+pub(crate) fn first_due(txn: &Txn<'_>) -> Result<Option<Millis>, ReadError> {
+    let mut times = Vec::new();
+    for (from, to) in [Expiries::whole(), Results::whole()] {
+        visit_entries(txn, &from, &to, |key, _| {
+            times.push(key.due);
+            false
+        })?;
+    }
+    Ok(times.into_iter().min())
+}
+
 /// Removes a bounded amount of expired data. Returns the time for the next command, or now if expired data remains.
 pub(crate) fn forget_due(txn: &mut Txn<'_>) -> Result<Option<Millis>, ReadError> {
-    let (from, to) = txn.floors.due::<Expiries>(txn.now());
-    let due = txn.view_before().page::<Expiries>(&from, &to, EXPIRIES_PER_COMMAND_MAX)?;
+    let due = due_entries(txn)?;
     let next = match due.last() {
-        Some((last, _)) if due.len() == EXPIRIES_PER_COMMAND_MAX => {
-            txn.floors.raise::<Expiries>(last.due);
+        Some(last) if due.len() == EXPIRIES_PER_COMMAND_MAX => {
+            txn.floors.raise::<Expiries>(last.key.due);
+            txn.floors.raise::<Results>(last.key.due);
             Some(txn.now())
         }
         _ => {
-            let pause_ms = if due.iter().any(|(key, _)| can_wait(key)) { txn.expiry_pause_ms } else { 0 };
-            let upcoming = upcoming(txn, txn.now().plus(pause_ms))?;
-            txn.floors.raise::<Expiries>(upcoming.map_or(Millis(u64::MAX), |upcoming| upcoming.first_due));
-            // The scan missed the entries that this command wrote.
-            txn.note_written::<Expiries>();
-            upcoming.map(|upcoming| upcoming.next_command)
+            let pause_ms = if due.iter().any(|entry| can_wait(&entry.key)) { txn.expiry_pause_ms } else { 0 };
+            next_command(txn, txn.now().plus(pause_ms))?
         }
     };
+
     let mut rows = 0;
-    for (key, _) in due {
+    for DueEntry { key, result } in due {
         if rows >= EXPIRED_ROWS_PER_COMMAND_SOFT_MAX {
-            txn.floors.note(&Expiries::encode_key(&key));
+            txn.floors.lower::<Expiries>(key.due);
+            txn.floors.lower::<Results>(key.due);
             return Ok(Some(txn.now()));
         }
-        rows += 1 + forget(txn, &key)?;
-        txn.delete::<Expiries>(&key);
+        if let (Expiry::Completion(id), Some(result)) = (&key.what, result) {
+            txn.keep_scanned_result(key.due, *id, result);
+            rows += 1 + forget(txn, &key)?;
+        } else {
+            rows += 1 + forget(txn, &key)?;
+            txn.delete::<Expiries>(&key);
+        }
     }
     Ok(next)
+}
+
+struct DueEntry {
+    key: ExpiryKey,
+    /// The encoded result, if the entry is a row of [`Results`].
+    result: Option<Bytes>,
+}
+
+/// Returns the first due entries of both tables, in order.
+fn due_entries(txn: &Txn<'_>) -> Result<Vec<DueEntry>, ReadError> {
+    let mut due = Vec::new();
+    let (from, to) = txn.floors.due::<Expiries>(txn.now());
+    visit_entries(txn, &from, &to, |key, _| {
+        due.push(DueEntry { key, result: None });
+        due.len() < EXPIRIES_PER_COMMAND_MAX
+    })?;
+
+    // Results are large, so this scan ends as soon as the earlier entries of both tables fill the command.
+    let indexed = due.len();
+    let (from, to) = txn.floors.due::<Results>(txn.now());
+    visit_entries(txn, &from, &to, |key, value| {
+        let earlier_indexed = due[..indexed].partition_point(|entry| entry.key < key);
+        due.push(DueEntry { key, result: Some(value.clone()) });
+        earlier_indexed + (due.len() - indexed) < EXPIRIES_PER_COMMAND_MAX
+    })?;
+
+    // Other entries keep their stored order, which differs from that of `ExpiryKey`.
+    due.sort_by_key(|entry| match entry.key.what {
+        Expiry::Completion(id) => (entry.key.due, 0, Some(id)),
+        _ => (entry.key.due, 1, None),
+    });
+    due.truncate(EXPIRIES_PER_COMMAND_MAX);
+    Ok(due)
+}
+
+/// Visits a range of [`Expiries`] or [`Results`] as it was before this command, until `visit` returns `false`.
+fn visit_entries(
+    txn: &Txn<'_>,
+    from: &[u8],
+    to: &[u8],
+    mut visit: impl FnMut(ExpiryKey, &Bytes) -> bool,
+) -> Result<(), ReadError> {
+    txn.visit_raw_before(from, to, |key, value| Ok(visit(decode_entry(key)?, value)))
+}
+
+fn decode_entry(key: &[u8]) -> Result<ExpiryKey, ReadError> {
+    if key.first() != Some(&Results::TAG) {
+        return Expiries::decode_key(key);
+    }
+    let (due, id) = Results::decode_key(key)?;
+    Ok(ExpiryKey { due, what: Expiry::Completion(id) })
 }
 
 /// Returns whether `key` may wait for the end of a pause.
@@ -71,31 +141,41 @@ fn can_wait(key: &ExpiryKey) -> bool {
     matches!(key.what, Expiry::Completion(_) | Expiry::Journal(_))
 }
 
-/// The entries that are due after now.
-#[derive(Clone, Copy)]
-struct Upcoming {
-    first_due: Millis,
-    next_command: Millis,
+/// Returns the time of the command for the entries that are due after now.
+///
+/// Results and journals that become due before `pause_end` wait for it. Other entries keep their time.
+fn next_command(txn: &mut Txn<'_>, pause_end: Millis) -> Result<Option<Millis>, ReadError> {
+    let mut entries = upcoming::<Expiries>(txn, pause_end)?;
+    entries.extend(upcoming::<Results>(txn, pause_end)?);
+    entries.sort_by_key(|key| key.due);
+
+    let Some(first) = entries.first() else { return Ok(None) };
+    let planned = first.due.max(pause_end);
+    let urgent = (1..).zip(&entries).find(|(place, key)| !waits(key, *place, pause_end));
+    Ok(Some(urgent.map_or(planned, |(_, key)| planned.min(key.due))))
 }
 
-/// Results and journals that become due before `pause_end` wait for it. Other entries keep their time.
-fn upcoming(txn: &Txn<'_>, pause_end: Millis) -> Result<Option<Upcoming>, ReadError> {
-    let floor = txn.floors.get::<Expiries>();
-    let mut from = KeyWriter::new(Expiries::TAG);
-    from.u64(txn.now().plus(1).max(floor).0);
-    let (_, to) = Expiries::whole();
-    let mut found: Option<Upcoming> = None;
-    let mut entries = 0;
-    txn.visit_before::<Expiries>(&from.finish(), &to, |key, _| {
-        let upcoming = found.get_or_insert(Upcoming { first_due: key.due, next_command: key.due.max(pause_end) });
-        entries += 1;
-        let waits = key.due < pause_end && can_wait(&key) && entries < PAUSED_ENTRIES_MAX;
-        if !waits {
-            upcoming.next_command = upcoming.next_command.min(key.due);
-        }
-        waits
+/// Returns whether an entry waits for `pause_end`. `place` counts the upcoming entries from 1.
+fn waits(key: &ExpiryKey, place: usize, pause_end: Millis) -> bool {
+    key.due < pause_end && can_wait(key) && place < PAUSED_ENTRIES_MAX
+}
+
+/// Returns the entries of `T` that are due after now, up to the first that does not wait. Raises the floor to them.
+fn upcoming<T: Table>(txn: &mut Txn<'_>, pause_end: Millis) -> Result<Vec<ExpiryKey>, ReadError> {
+    let mut from = KeyWriter::new(T::TAG);
+    from.u64(txn.now().plus(1).max(txn.floors.get::<T>()).0);
+    let (_, to) = T::whole();
+    let mut entries = Vec::new();
+    visit_entries(txn, &from.finish(), &to, |key, _| {
+        let continues = waits(&key, entries.len() + 1, pause_end);
+        entries.push(key);
+        continues
     })?;
-    Ok(found)
+
+    txn.floors.raise::<T>(entries.first().map_or(Millis(u64::MAX), |first| first.due));
+    // The scan missed the entries that this command wrote.
+    txn.note_written::<T>();
+    Ok(entries)
 }
 
 /// Removes the subject of `key` unless the entry is stale. Returns the number of rows removed.
@@ -108,7 +188,7 @@ fn forget(txn: &mut Txn<'_>, key: &ExpiryKey) -> Result<usize, ReadError> {
         Expiry::Journal(id) => match txn.get_for_change::<Completions>(id)? {
             Some(row) if row.journal_expires_at == key.due.0 => {
                 let rows = drop_retained_rows(txn, *id, &row);
-                txn.put::<Completions>(id, &row.without_journal());
+                retained::update(txn, *id, &row.without_journal())?;
                 Ok(rows)
             }
             _ => Ok(0),
@@ -138,11 +218,11 @@ fn forget(txn: &mut Txn<'_>, key: &ExpiryKey) -> Result<usize, ReadError> {
 /// If a workflow has too many rows for one command, its record stays and a new expiry removes the rest.
 pub(crate) fn forget_completion(txn: &mut Txn<'_>, id: InvocationId, row: &CompletionRow) -> Result<usize, ReadError> {
     let workflow = row.target.as_ref().and_then(Target::run_object);
-    let mut rows = drop_journal_and_expiries(txn, id, row);
+    let mut rows = drop_journal_and_expiries(txn, id, row)?;
     if let Some(workflow) = workflow {
         rows += promise::forget(txn, &workflow, EXPIRED_ROWS_PER_COMMAND_SOFT_MAX)?;
         if promise::any(txn, &workflow)? {
-            postpone(txn, id, row);
+            postpone(txn, id, row)?;
             return Ok(rows);
         }
         rows += state::clear(txn, &workflow)?;
@@ -151,29 +231,32 @@ pub(crate) fn forget_completion(txn: &mut Txn<'_>, id: InvocationId, row: &Compl
             txn.emit(Effect::StateChanged { object: workflow });
         }
     }
-    txn.delete::<Completions>(&id);
+    retained::remove(txn, id)?;
     erasure::results::on_removed(txn, id, row.target.as_ref())?;
     Ok(rows + 1)
 }
 
 /// Removes the journal and the index entries of a completed invocation. Returns the number of journal rows.
-pub(crate) fn drop_journal_and_expiries(txn: &mut Txn<'_>, id: InvocationId, row: &CompletionRow) -> usize {
+pub(crate) fn drop_journal_and_expiries(
+    txn: &mut Txn<'_>,
+    id: InvocationId,
+    row: &CompletionRow,
+) -> Result<usize, ReadError> {
     let rows = drop_retained_rows(txn, id, row);
     if row.journal_expires_at != 0 {
         let what = Expiry::Journal(id);
         txn.delete::<Expiries>(&ExpiryKey { due: Millis(row.journal_expires_at), what });
     }
-    txn.delete::<Expiries>(&ExpiryKey { due: Millis(row.expires_at), what: Expiry::Completion(id) });
-    rows
+    retained::cancel_expiry(txn, id, row)?;
+    Ok(rows)
 }
 
 /// Defers the removal of a record to the next command.
-fn postpone(txn: &mut Txn<'_>, id: InvocationId, row: &CompletionRow) {
+fn postpone(txn: &mut Txn<'_>, id: InvocationId, row: &CompletionRow) -> Result<(), ReadError> {
     // The new entry needs a different key, because the caller removes the old one.
     let due = if row.expires_at == txn.now().0 { txn.now().plus(1) } else { txn.now() };
     let record = CompletionRow { expires_at: due.0, ..row.clone().without_journal() };
-    txn.put::<Completions>(&id, &record);
-    set(txn, ExpiryKey { due, what: Expiry::Completion(id) });
+    retained::postpone(txn, id, &record)
 }
 
 /// Removes the rows of a retained journal, and returns their number. A packed journal has none.

@@ -10,7 +10,9 @@
 //! invocation row to index.
 
 use abide_model::level;
-use abide_model::table::{Completions, CountRow, Counts, Empty, Invocations, Listing, Listings, Table, count_key};
+use abide_model::table::{
+    Completions, CountRow, Counts, Empty, Invocations, Listing, Listings, Results, Table, count_key, result,
+};
 use abide_model::view::{ReadError, RowKey};
 use bytes::Bytes;
 
@@ -45,15 +47,28 @@ pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
         let listing = |row: Option<Bytes>| row.map(|row| Listing::key_of_stored(id, &row)).transpose();
         change(txn, listing(before)?, listing(after)?)?;
     }
-    for (key, before, after) in txn.changed::<Completions>()? {
-        let id = Completions::decode_key(&key)?;
-        let listing = |row: Option<Bytes>| match row {
-            Some(row) => Listing::key_of_stored_completion(id, &row),
-            None => Ok(None),
-        };
-        change(txn, listing(before)?, listing(after)?)?;
+    settle_results(txn)
+}
+
+fn settle_results(txn: &mut Txn<'_>) -> Result<(), ReadError> {
+    let mut entered = Vec::new();
+    for (key, before, after) in txn.changed::<Completions>()?.into_iter().chain(txn.changed::<Results>()?) {
+        let before = result_listing(&key, before)?;
+        let after = result_listing(&key, after)?;
+        if before != after {
+            change(txn, before, None)?;
+            entered.extend(after);
+        }
     }
-    Ok(())
+    // A result that moves to the other table keeps its listing, so removals go first.
+    entered.into_iter().try_for_each(|listing| enter(txn, listing))
+}
+
+/// Returns the listing of a row that holds a failed result.
+fn result_listing(key: &RowKey, value: Option<Bytes>) -> Result<Option<RowKey>, ReadError> {
+    let Some(value) = value else { return Ok(None) };
+    let Some(id) = result::held_by(key, &value)? else { return Ok(None) };
+    Listing::key_of_stored_completion(id, &value)
 }
 
 /// Adds, moves or removes a listing.

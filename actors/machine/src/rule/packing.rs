@@ -24,7 +24,7 @@ pub(super) fn pack(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> 
     let in_rows = RetainedJournal { len, packed: Bytes::new() };
     // The recorded size rules out most large journals without a read. Turns and old flows have none.
     let recorded_bytes = row.journal_bytes.saturating_sub(u64::from(len) * JOURNAL_ENTRY_OVERHEAD_BYTES);
-    if !txn.has_level(level::PACKED_JOURNALS) || !journal::is_packable(len, recorded_bytes) {
+    if !txn.has_level(level::PACKED_JOURNALS) || !journal::is_packable(txn.version(), len, recorded_bytes) {
         return Ok(in_rows);
     }
     let mut entries = Vec::with_capacity(len as usize);
@@ -32,7 +32,7 @@ pub(super) fn pack(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> 
     for index in 0..len {
         let Some(entry) = txn.get::<Journals>(&(id, index))? else { return Ok(in_rows) };
         payload_bytes += entry.payload.len() as u64;
-        if !journal::is_packable(len, payload_bytes) {
+        if !journal::is_packable(txn.version(), len, payload_bytes) {
             return Ok(in_rows);
         }
         entries.push(entry);
@@ -43,7 +43,7 @@ pub(super) fn pack(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> 
 
 /// Retains a journal that has no rows yet and consists of `input`.
 pub(super) fn retain_input(txn: &mut Txn<'_>, id: InvocationId, input: JournalRow) -> RetainedJournal {
-    if journal::is_packable(1, input.payload.len() as u64) {
+    if journal::is_packable(txn.version(), 1, input.payload.len() as u64) {
         return RetainedJournal { len: 1, packed: journal::pack(vec![input]) };
     }
     txn.insert::<Journals>(&(id, 0), &input);

@@ -9,7 +9,7 @@ use abide_model::table::{CompletionRow, Completions, InvocationRow, Invocations}
 use abide_model::view::ReadError;
 
 use super::complete::{self, EndCause, Record};
-use super::{erasure, expiry, postpone, route, start};
+use super::{erasure, expiry, postpone, retained, route, start};
 use crate::txn::Txn;
 
 /// Returns the stored result of `id`. Removes it instead if its refusal does not apply to `invoke`, so that it runs.
@@ -90,7 +90,7 @@ pub(crate) fn end_obstructed(
     }
     complete::complete(txn, id, row, outcome, EndCause::Flow, Record::Retained)?;
     if let Some(result) = txn.get::<Completions>(&id)? {
-        txn.put::<Completions>(&id, &CompletionRow { was_obstructed: true, ..result });
+        retained::update(txn, id, &CompletionRow { was_obstructed: true, ..result })?;
     }
     Ok(())
 }

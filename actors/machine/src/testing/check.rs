@@ -11,8 +11,8 @@ use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{
     ActiveErasures, AwaitingErasure, Completions, Counts, CrowdedMailboxes, Direction, ErasedRequests, Expiries,
     Expiry, Failures, Group, Invocations, Journals, Lanes, LetterBounds, Letters, Listing, Listings, MailboxPosition,
-    Mailboxes, NamedTimers, Objects, Outbox, Promises, Ready, Receipts, ResultKeys, Schedules, Sequences, States,
-    Status, TimerKind, Timers, TransactionLines,
+    Mailboxes, NamedTimers, Objects, Outbox, Promises, Ready, Receipts, ResultKeys, Results, Schedules, Sequences,
+    States, Status, Table as _, TimerKind, Timers, TransactionLines, result,
 };
 
 use super::MemoryView;
@@ -30,6 +30,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
     prepared::structure(rows);
     sizes(rows);
     named_timers(rows);
+    ordered_results(rows);
     for ((_, id), _) in rows.all::<ResultKeys>() {
         let mut letters = rows.all::<abide_model::table::Letters>().into_iter();
         let is_letter = letters.any(|(_, letter)| crate::rule::erasure::results::letter_id(&letter) == Some(id));
@@ -222,6 +223,9 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         };
         assert_eq!(twice, None, "two expiries of one thing");
     }
+    for ((due, id), _) in rows.all::<Results>() {
+        assert_eq!(expiries.insert(id, due.0), None, "the ordered result of {id} has another expiry");
+    }
     assert!(erasures.into_keys().eq(rows.all::<ActiveErasures>().into_iter().map(|(number, _)| number)));
     assert!(erased.into_iter().eq(rows.all::<ErasedRequests>().into_iter().map(|(id, row)| (id, row.expires_at))));
     assert!(receipts.into_keys().eq(rows.all::<Receipts>().into_iter().map(|(key, _)| key)));
@@ -300,6 +304,14 @@ fn sizes(rows: &MemoryView) {
     }
     let crowded = objects.into_iter().filter(|(_, row)| row.crowded).map(|(object, _)| object);
     assert!(crowded.eq(rows.all::<CrowdedMailboxes>().into_iter().map(|(object, _)| object)));
+}
+
+/// Checks that the pointers and the rows of `Results` form pairs.
+fn ordered_results(rows: &MemoryView) {
+    let (from, to) = Completions::whole();
+    let pointees: BTreeSet<_> = rows.0.range(from..to).filter_map(|(key, value)| result::pointee(key, value)).collect();
+    let keys = rows.all::<Results>().into_iter().map(|(key, _)| Results::encode_key(&key));
+    assert_eq!(pointees, keys.collect(), "pointers and ordered results do not match");
 }
 
 fn named_timers(rows: &MemoryView) {

@@ -6,7 +6,7 @@ use abide_model::command::{Form, Priority};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::table::{
-    Expiries, Invocations, Lanes, MailboxRow, Mailboxes, Objects, Outbox, Schedules, Status, Table as _, Timers,
+    Invocations, Lanes, MailboxRow, Mailboxes, Objects, Outbox, Schedules, Status, Table as _, Timers,
 };
 use proptest::prelude::*;
 
@@ -65,7 +65,7 @@ fn expected(world: &World) -> Vec<Effect> {
     let outbox = world.rows.all::<Outbox>();
     effects.extend(outbox.into_iter().map(|((to, seq), message)| Effect::Ship { to, seq, message }));
     effects.extend(world.rows.all::<Timers>().first().map(|(timer, _)| Effect::TimerSet { due: timer.due }));
-    effects.extend(world.rows.all::<Expiries>().first().map(|(key, _)| Effect::TimerSet { due: key.due }));
+    effects.extend(world.expiry_times().first().map(|due| Effect::TimerSet { due: *due }));
     effects
 }
 

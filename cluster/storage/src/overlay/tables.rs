@@ -3,6 +3,7 @@
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
+use abide_model::table::{Completions, Results, Table as _};
 use abide_model::view::{RawView, ReadError};
 use bytes::Bytes;
 
@@ -14,23 +15,27 @@ use crate::StateSnapshot;
 /// Some tables of a partition at one moment. Reading any other table fails.
 pub struct TableSnapshot {
     prefix: [u8; 2],
-    tags: &'static [u8],
+    tags: Vec<u8>,
     /// The layers above the base, newest first.
     layers: [Option<Arc<Layer>>; LAYERS],
     base: Box<dyn StateSnapshot>,
 }
 
 impl Overlay {
-    /// Returns a snapshot of the tables with these `tags`.
+    /// Returns a snapshot of the tables with these `tags`. [`Completions`] includes [`Results`], to which it points.
     ///
     /// Unlike [`Overlay::export`], this forces no checkpoint. It copies the keys that were written since the last one.
     ///
     /// # Errors
     /// [`ReadError`] when the store has failed.
     pub fn snapshot(&self, tags: &'static [u8]) -> Result<TableSnapshot, ReadError> {
+        let mut tags = tags.to_vec();
+        if tags.contains(&Completions::TAG) {
+            tags.push(Results::TAG);
+        }
         let slots = tags.iter().flat_map(|tag| self.active.range(&[*tag], Bound::Excluded(&[tag + 1])));
         let mut recent = Layer::default();
-        for tag in tags {
+        for tag in &tags {
             self.recent.copy_into(&mut recent, &[*tag], &[tag + 1]);
         }
         let mut active =

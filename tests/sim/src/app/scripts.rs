@@ -4,7 +4,7 @@
 
 use abide::prelude::*;
 use abide_model::id::{PartitionId, PartitionKey};
-use abide_model::limits::PACKED_JOURNAL_BYTES_MAX;
+use abide_model::limits::{ORDERED_PACKED_JOURNAL_BYTES_MAX, PACKED_JOURNAL_BYTES_MAX};
 
 use super::bank::Counter;
 use crate::rng::Rng;
@@ -93,8 +93,10 @@ impl Errand {
         let mut results = eager::chain(cx, script.seed).await?;
         results.extend(play(cx, script, false).await?);
         if script.seed.is_multiple_of(4) {
-            // This journal is too large to be packed.
-            cx.run("bulk", || async { Ok("x".repeat(PACKED_JOURNAL_BYTES_MAX as usize)) }).await?;
+            // Every second of these journals is too large to be packed.
+            let is_huge = script.seed.is_multiple_of(8);
+            let bytes = if is_huge { ORDERED_PACKED_JOURNAL_BYTES_MAX } else { PACKED_JOURNAL_BYTES_MAX };
+            cx.run("bulk", || async move { Ok("x".repeat(bytes as usize)) }).await?;
         }
         Ok(results)
     }

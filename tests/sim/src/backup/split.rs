@@ -130,6 +130,7 @@ impl DividedPartition {
             owns(id.partition_key) && row.target.and_then(|target| target.object()).is_none_or(|it| owns_object(&it))
         })?;
         self.each::<table::Completions>(|id, _| owns(id.partition_key))?;
+        self.each::<table::Results>(|(_, id), _| self.has::<table::Completions>(id))?;
         self.each::<table::ErasedRequests>(|id, _| owns(id.partition_key))?;
         self.each::<table::ResultKeys>(|(_, id), _| owns(id.partition_key))?;
         self.each::<table::NamedTimers>(|alias, _| owns(alias.partition_key))?;

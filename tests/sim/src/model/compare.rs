@@ -7,14 +7,14 @@ use std::ops::ControlFlow;
 use abide_model::command::Form;
 use abide_model::id::{InvocationId, ObjectId, PartitionId};
 use abide_model::journal::unpack;
-use abide_model::limits::PACKED_JOURNAL_BYTES_MAX;
+use abide_model::limits::ORDERED_PACKED_JOURNAL_BYTES_MAX;
 use abide_model::protocol::NotificationId;
 use abide_model::quota::JOURNAL_ENTRY_OVERHEAD_BYTES;
 use abide_model::table::{
     self, ActiveBuilds, Applied, Awaiting, CompletionRow, Completions, Counts, Direction, Empty, Expiries, Expiry,
-    Failures, Group, InvocationRow, Invocations, Journals, LetterBounds, LetterBoundsRow, Letters, LimitQueues, Limits,
-    Listing, Listings, Mailboxes, ObjectRow, Objects, Outbox, Permits, PromiseRow, Promises, Ready, Schedules,
-    Sequences, Status as RowStatus, Table, Takeovers, Timers,
+    ExpiryKey, Failures, Group, InvocationRow, Invocations, Journals, LetterBounds, LetterBoundsRow, Letters,
+    LimitQueues, Limits, Listing, Listings, Mailboxes, ObjectRow, Objects, Outbox, Permits, PromiseRow, Promises,
+    Ready, Results, Schedules, Sequences, Status as RowStatus, Table, Takeovers, Timers,
 };
 use abide_model::view::{RawView, View as _};
 use bytes::Bytes;
@@ -241,7 +241,7 @@ fn completions(view: &dyn RawView, part: &PartitionModel) -> Check {
 fn is_packed(kept: &ResultModel) -> bool {
     const ENTRY_OVERHEAD_BYTES: u64 = 32;
     let bytes: u64 = kept.journal.iter().map(|(_, payload)| payload.len() as u64 + ENTRY_OVERHEAD_BYTES).sum();
-    (1..=PACKED_JOURNAL_BYTES_MAX).contains(&bytes)
+    (1..=ORDERED_PACKED_JOURNAL_BYTES_MAX).contains(&bytes)
 }
 
 fn completion(kept: &ResultModel) -> CompletionRow {
@@ -340,6 +340,11 @@ fn expiries(view: &dyn RawView, part: &PartitionModel, rows: &BTreeMap<ObjectId,
     // The comparisons of collections and indexes have checked their entries.
     found.retain(|key| !matches!(key.what, Expiry::Entries(_) | Expiry::Index(_)));
     found.retain(|key| !matches!(key.what, Expiry::Feed(_) | Expiry::FeedMark { .. } | Expiry::ErasureRecord(_)));
+    // An ordered result is its own entry.
+    for ((due, id), _) in all::<Results>(view)? {
+        found.push(ExpiryKey { due, what: Expiry::Completion(id) });
+    }
+    found.sort_unstable();
     same(Invariant::I20Expiry, part, "expiries", &found, &part.expiry_index())
 }
 

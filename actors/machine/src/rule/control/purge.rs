@@ -2,27 +2,26 @@
 
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis};
-use abide_model::table::{CompletionRow, Completions, Expiries, Expiry, ExpiryKey};
+use abide_model::table::{CompletionRow, Expiries, Expiry, ExpiryKey};
 use abide_model::view::ReadError;
 
-use crate::rule::expiry;
+use crate::rule::{expiry, retained};
 use crate::txn::Txn;
 
 pub(super) fn purge(txn: &mut Txn<'_>, id: InvocationId, row: CompletionRow) -> Result<Answer, ReadError> {
     expiry::forget_completion(txn, id, &row)?;
-    txn.delete::<Expiries>(&ExpiryKey { due: Millis(row.expires_at), what: Expiry::Completion(id) });
     Ok(Answer::Done)
 }
 
 /// Succeeds if the journal is already gone.
-pub(super) fn purge_journal(txn: &mut Txn<'_>, id: InvocationId, row: CompletionRow) -> Answer {
+pub(super) fn purge_journal(txn: &mut Txn<'_>, id: InvocationId, row: CompletionRow) -> Result<Answer, ReadError> {
     if row.journal_len == 0 {
-        return Answer::Done;
+        return Ok(Answer::Done);
     }
     expiry::drop_retained_rows(txn, id, &row);
     if row.journal_expires_at != 0 {
         txn.delete::<Expiries>(&ExpiryKey { due: Millis(row.journal_expires_at), what: Expiry::Journal(id) });
     }
-    txn.put::<Completions>(&id, &row.without_journal());
-    Answer::Done
+    retained::update(txn, id, &row.without_journal())?;
+    Ok(Answer::Done)
 }

@@ -17,7 +17,7 @@ use abide_model::level;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
     ActiveErasures, AwaitingErasure, Completions, Entries, Erasures, Expiries, Expiry, ExpiryKey, FeedSubjects,
-    Invocations, Letters, Limits, Objects, Promises, ResultKeys, Schedules, Table, TrackedServices,
+    Invocations, Letters, Limits, Objects, Promises, ResultKeys, Results, Schedules, Table, TrackedServices, result,
 };
 use abide_model::transaction;
 use abide_model::view::{ReadError, RowKey};
@@ -287,10 +287,8 @@ impl Chunk {
 
     /// Lists the earlier results of the service, and those of transactions with it.
     fn track(&mut self, txn: &mut Txn<'_>, service: &String) -> Result<(), ReadError> {
-        let found = self.scan::<Completions>(txn, Completions::whole(), |row| {
-            let target = row.target.as_ref()?;
-            let has_part = target.later_parts().iter().any(|part| part.service == *service);
-            (has_part || target.service == *service).then_some(0)
+        let found = self.scan_results(txn, |target| {
+            target.service == *service || target.later_parts().iter().any(|part| part.service == *service)
         })?;
         for id in found {
             if let Some(target) = txn.get::<Completions>(&id)?.and_then(|row| row.target) {
@@ -352,6 +350,45 @@ impl Chunk {
                 found.push(key);
             }
             true
+        })?;
+        self.has_found |= !found.is_empty();
+        Ok(found)
+    }
+
+    /// As [`Chunk::scan`] for all results. It reads both of their tables in order, and follows no pointer.
+    fn scan_results(
+        &mut self,
+        txn: &Txn<'_>,
+        is_selected: impl Fn(&Target) -> bool,
+    ) -> Result<Vec<InvocationId>, ReadError> {
+        let mut found = Vec::new();
+        // A result may become whole between two chunks, so `Completions` comes last.
+        if self.cursor.first() != Some(&Completions::TAG) {
+            let keys =
+                self.scan::<Results>(txn, Results::whole(), |row| is_selected(row.target.as_ref()?).then_some(0))?;
+            found.extend(keys.into_iter().map(|(_, id)| id));
+            if !self.cursor.is_empty() {
+                return Ok(found);
+            }
+        }
+
+        let (first, to) = Completions::whole();
+        let cursor = std::mem::take(&mut self.cursor);
+        let from = if cursor.is_empty() { &first[..] } else { &cursor[..] };
+        txn.visit_raw_before(from, &to, |key, value| {
+            if self.work >= WORK_SOFT_MAX {
+                self.cursor = Bytes::copy_from_slice(key);
+                return Ok(false);
+            }
+            self.work += 1;
+            let Some(id) = result::held_by(key, value)? else { return Ok(true) };
+            let row = Completions::decode_value(value)?;
+            self.work += row.encoded_len() / ROW_BYTES;
+            if row.target.as_ref().is_some_and(&is_selected) {
+                self.work += ITEM_WORK;
+                found.push(id);
+            }
+            Ok(true)
         })?;
         self.has_found |= !found.is_empty();
         Ok(found)

@@ -489,6 +489,30 @@ fn second_erasure_of_a_prefix_reads_only_its_own_results() {
 }
 
 #[test]
+fn erasure_of_a_prefix_finds_both_forms_of_results_in_several_chunks() {
+    let mut rows = MemoryView::default();
+    let mut machine = World::new().machine;
+    let mut apply = |version: u8, body: Body| {
+        machine.set_version(version);
+        let transition = machine.apply(&rows, Command::new(body)).unwrap();
+        rows.write(transition.writes);
+    };
+    let empty = World::new();
+    for unique in 0..1_000 {
+        for version in [level::ORDERED_RESULTS, level::ORDERED_RESULTS - 1] {
+            let key = format!("ada-{version}-{unique}");
+            apply(version, Body::Turn(turn(&empty, &key, unique, Vec::new())));
+        }
+    }
+    apply(level::ORDERED_RESULTS, erase(1, KeySelection::prefix("S", "ada")));
+    for _ in 0..20 {
+        apply(level::ORDERED_RESULTS, fire());
+    }
+    assert_eq!(rows.row::<Erasures>(&erasure_id(1)).unwrap().removed.results, 2_000);
+    assert!(rows.all::<Completions>().is_empty() && rows.all::<abide_model::table::Results>().is_empty());
+}
+
+#[test]
 fn tracked_result_that_expires_leaves_no_key() {
     let mut world = World::new();
     world.apply(erase(1, KeySelection::prefix("S", "eve")));

@@ -1,15 +1,17 @@
 use std::cell::Cell;
 use std::ops::ControlFlow;
 
-use abide_model::codec::{LEVEL_13, LEVEL_14};
+use abide_model::codec::{LEVEL_13, LEVEL_14, LEVEL_15, LEVEL_16};
 use abide_model::command::{Body, Command, Invoke, Receipt};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::journal;
 use abide_model::limits::{EXPIRED_ROWS_PER_COMMAND_SOFT_MAX, EXPIRIES_PER_COMMAND_MAX, JOURNAL_ENTRIES_MAX};
 use abide_model::protocol::{Header, RawMessage};
 use abide_model::table::{
-    CompletionRow, Completions, Empty, Expiries, Expiry, ExpiryKey, JournalRow, Journals, Receipts, Table, Timers,
+    CompletionRow, Completions, Empty, Expiries, Expiry, ExpiryKey, JournalRow, Journals, Receipts, Results, Table,
+    Timers,
 };
+use abide_model::testing::CountingView;
 use abide_model::view::{RawView, ReadError};
 use bytes::Bytes;
 
@@ -56,7 +58,7 @@ fn retained_journal_keeps_its_record() {
         let mut world = ended(result, journal);
         let row = world.completion(id(1));
         assert_eq!((row.expires_at, row.journal_expires_at, entries(&world)), (2000, 0, 3));
-        assert_eq!(world.rows.all::<Expiries>().len(), 1);
+        assert_eq!(world.expiry_times().len(), 1);
         world.at(1999).apply(fire());
         assert_eq!(entries(&world), 3);
         world.at(2000).apply(fire());
@@ -175,9 +177,15 @@ fn next_expiry_is_reported() {
 
 /// A partition with a pause of 250 ms, whose results expire at `times`, from 6,000 on.
 fn expiring_at(times: impl IntoIterator<Item = u64>) -> World {
+    expiring_from(&[LEVEL_16], times)
+}
+
+/// As [`expiring_at`], but the results are stored at each of `levels` in turn.
+fn expiring_from(levels: &[u8], times: impl IntoIterator<Item = u64>) -> World {
     let mut world = World::new();
     world.machine.set_expiry_pause(250);
-    for (n, time) in (0..).zip(times) {
+    for ((n, time), level) in (0..).zip(times).zip(levels.iter().cycle()) {
+        world.machine.set_version(*level);
         let turn = record(id(n), Some(keyed(n, turn_on("k"))), version(0, 0), vec![]);
         world.at(time - 5000).apply(Body::Turn(turn));
     }
@@ -217,7 +225,7 @@ struct CountedView<'v> {
 
 impl RawView for CountedView<'_> {
     fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        self.result_reads.update(|reads| reads + usize::from(key[0] == Completions::TAG));
+        self.result_reads.update(|reads| reads + usize::from(matches!(key[0], Completions::TAG | Results::TAG)));
         self.rows.get_raw(key)
     }
 
@@ -232,10 +240,52 @@ impl RawView for CountedView<'_> {
 }
 
 #[test]
-fn expired_result_is_read_once() {
-    let mut world = expiring_at([6000, 6001, 6002]);
-    world.at(7000);
-    let view = CountedView { rows: &world.rows, result_reads: Cell::new(0) };
-    world.machine.apply(&view, Command::new(fire())).unwrap();
-    assert_eq!(view.result_reads.get(), 3);
+fn expiry_looks_up_a_whole_result_once_and_an_ordered_one_never() {
+    for (level, reads) in [(LEVEL_15, 3), (LEVEL_16, 0)] {
+        let mut world = expiring_from(&[level], [6000, 6001, 6002]);
+        world.at(7000);
+        let view = CountedView { rows: &world.rows, result_reads: Cell::new(0) };
+        let expiry = world.machine.apply(&view, Command::new(fire())).unwrap();
+        assert_eq!((view.result_reads.get(), expiry.writes.len()), (reads, 6));
+    }
+}
+
+#[test]
+fn mixed_results_share_one_pause() {
+    let mut world = expiring_from(&[LEVEL_15, LEVEL_16], 6000..6100);
+    assert_eq!(world.at(6000).apply(fire()), [timer_set(6000 + PAUSED_ENTRIES_MAX as u64)]);
+}
+
+#[test]
+fn mixed_results_share_the_limit_of_a_command() {
+    let end = 6005 + EXPIRIES_PER_COMMAND_MAX as u64;
+    let mut world = expiring_from(&[LEVEL_16, LEVEL_15], 6000..end);
+    assert_eq!(world.at(9000).apply(fire()), [timer_set(9000)]);
+    assert_eq!(world.expiry_times(), Vec::from_iter((end - 5..end).map(Millis)));
+    world.apply(fire());
+    assert!(world.rows.0.is_empty());
+}
+
+#[test]
+fn ordered_result_behind_a_huge_journal_expires_with_the_next_command() {
+    let mut world = ended(1001, 0);
+    huge(&mut world, id(2));
+    assert_eq!(world.at(3000).apply(fire()), [timer_set(3000)]);
+    assert_eq!((world.status(id(1)), world.status(id(2))), ("completed", "unknown"));
+    world.apply(fire());
+    assert!(world.rows.0.is_empty());
+}
+
+#[test]
+fn expiry_after_many_others_skips_their_tombstones() {
+    let mut world = expiring_at(6000..6101);
+    let mut rows = CountingView::new(world.rows.clone());
+    let mut visited = 0;
+    for time in [6099, 6100] {
+        world.at(time);
+        let expiry = world.machine.apply(&rows, Command::new(fire())).unwrap();
+        rows.write(expiry.writes);
+        visited = rows.take_visited();
+    }
+    assert!(rows.rows.0.is_empty() && visited < 10, "{visited} rows");
 }

@@ -1,6 +1,6 @@
-use abide_model::codec::{LEVEL_12, LEVEL_13};
+use abide_model::codec::{LEVEL_12, LEVEL_13, LEVEL_15, LEVEL_16};
 use abide_model::command::{Body, Command, Control, Invoke, Verb};
-use abide_model::limits::PACKED_JOURNAL_BYTES_MAX;
+use abide_model::limits::{ORDERED_PACKED_JOURNAL_BYTES_MAX, PACKED_JOURNAL_BYTES_MAX};
 use abide_model::table::Journals;
 
 use crate::testing::*;
@@ -31,19 +31,26 @@ fn kept_flow_of_three_steps_stores_and_deletes_two_rows() {
 
 #[test]
 fn journal_is_packed_up_to_the_limit() {
-    let with_result = |bytes: u64| three_steps(LEVEL_13, 0, &"a".repeat(usize::try_from(bytes).unwrap()));
-    let sample = with_result(1_000).stored_journal(id(1));
-    let counted: u64 = sample.iter().map(|entry| entry.payload.len() as u64 + 32).sum();
-    let largest = 1_000 + PACKED_JOURNAL_BYTES_MAX - counted;
-    let packed = with_result(largest).completion(id(1)).packed_journal;
-    assert!((largest..=PACKED_JOURNAL_BYTES_MAX).contains(&(packed.len() as u64)));
-    assert_eq!(with_result(largest + 1).rows.all::<Journals>().len(), 8);
+    let before = PACKED_JOURNAL_BYTES_MAX;
+    for (level, limit) in [(LEVEL_13, before), (LEVEL_15, before), (LEVEL_16, ORDERED_PACKED_JOURNAL_BYTES_MAX)] {
+        let with_result = |bytes: u64| three_steps(level, 0, &"a".repeat(usize::try_from(bytes).unwrap()));
+        // Lengths of this size take as many bytes as those at the limit.
+        let sample_bytes = limit - 1_000;
+        let sample = with_result(sample_bytes).stored_journal(id(1));
+        let counted: u64 = sample.iter().map(|entry| entry.payload.len() as u64 + 32).sum();
+        let largest = sample_bytes + limit - counted;
+        let packed = with_result(largest).completion(id(1)).packed_journal;
+        assert!((largest..=limit).contains(&(packed.len() as u64)));
+        assert_eq!(with_result(largest + 1).rows.all::<Journals>().len(), 8);
+    }
 }
 
 #[test]
 fn turn_with_a_large_input_keeps_its_row() {
-    for (input_bytes, rows) in [(10, 0), (20_000, 1)] {
+    let cases = [(LEVEL_15, 10, 0), (LEVEL_15, 20_000, 1), (LEVEL_16, 20_000, 0), (LEVEL_16, 50_000, 1)];
+    for (level, input_bytes, rows) in cases {
         let mut world = World::new();
+        world.machine.set_version(level);
         let input = vec![b'1'; input_bytes].into();
         world.apply(invoked(Invoke { input, journal_retention_ms: 1_000, ..invoke(1, turn_on("k")) }));
         world.apply(Body::Turn(from_mailbox(1, version(0, 0), vec![])));

@@ -65,7 +65,11 @@ impl WantedRows {
             table::fields(tables, &self.object, &row)?;
         }
         if let Some(id) = &self.invocation {
-            tables.get_raw(&Completions::encode_key(id))?;
+            // A checkpoint may remove the result between these two reads, so a missing one is no error.
+            let key = Completions::encode_key(id);
+            if let Some(ordered) = tables.get_raw(&key)?.and_then(|value| table::result::pointee(&key, &value)) {
+                tables.get_raw(&ordered)?;
+            }
             tables.get_raw(&Invocations::encode_key(id))?;
         }
         Ok(())

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use abide_host::Refusal;
 use abide_model::id::{NodeId, PartitionId};
-use abide_model::table::Table;
-use abide_model::view::KeyedRows;
+use abide_model::table::{Results, Table};
+use abide_model::view::{KeyedRows, RawView, ReadError, View as _};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
@@ -118,28 +118,67 @@ impl PartitionReader {
     }
 
     pub(in crate::engine) async fn local_rows(&self, rows: Rows) -> Result<RowsFound, Refusal> {
-        let Rows { partition, from, to, limit } = rows;
-        let limit = limit.min(ROWS_MAX) as usize;
-        let found = self.read_local(PartitionId(partition), move |view| {
-            let mut found = RowsFound::default();
-            if to.is_empty() {
-                let value = view.get_raw(&from)?;
-                found.rows.extend(value.map(|value| Row { key: from.clone(), value }));
-                return Ok(found);
-            }
-            let mut bytes = 0;
-            view.scan_raw(&from, &to, &mut |key, value| {
-                if found.rows.len() >= limit || bytes >= ROW_BYTES_SOFT_MAX {
-                    found.more = true;
-                    return ControlFlow::Break(());
-                }
+        self.read_local(PartitionId(rows.partition), move |view| read_rows(view, &rows)).await
+    }
+}
+
+/// Serves a request for rows. All results appear whole under their ids, and [`Results`] appears empty.
+///
+/// The requests of a reader share no snapshot, so a result could expire before the reader has followed its pointer.
+fn read_rows(view: &dyn RawView, Rows { from, to, limit, .. }: &Rows) -> Result<RowsFound, ReadError> {
+    let mut found = RowsFound::default();
+    if from.first() == Some(&Results::TAG) {
+        return Ok(found);
+    }
+    if to.is_empty() {
+        found.rows.extend(view.get_resolved(from)?.map(|value| Row { key: from.clone(), value }));
+        return Ok(found);
+    }
+
+    let limit = (*limit).min(ROWS_MAX) as usize;
+    let mut bytes = 0;
+    let mut failure = None;
+    view.scan_raw(from, to, &mut |key, value| {
+        if found.rows.len() >= limit || bytes >= ROW_BYTES_SOFT_MAX {
+            found.more = true;
+            return ControlFlow::Break(());
+        }
+        match view.resolve(key, value) {
+            Ok(value) => {
                 bytes += key.len() + value.len();
-                let key = Bytes::copy_from_slice(key);
-                found.rows.push(Row { key, value: value.clone() });
+                found.rows.push(Row { key: Bytes::copy_from_slice(key), value });
                 ControlFlow::Continue(())
-            })?;
-            Ok(found)
-        });
-        found.await
+            }
+            Err(error) => {
+                failure = Some(error);
+                ControlFlow::Break(())
+            }
+        }
+    })?;
+    failure.map_or(Ok(found), Err)
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_model::id::{InvocationId, PartitionKey};
+    use abide_model::table::{CompletionRow, Completions};
+    use abide_model::testing::MemoryView;
+
+    use super::*;
+
+    #[test]
+    fn ordered_result_is_sent_once_and_whole() {
+        let id = InvocationId { partition_key: PartitionKey(1), unique: 1 };
+        let row = CompletionRow { expires_at: 9, ..CompletionRow::default() };
+        let mut view = MemoryView::default();
+        view.put_ordered_result(id, &row);
+        let values = |from: &[u8], to: &[u8]| {
+            let rows = Rows { partition: 0, from: from.to_vec().into(), to: to.to_vec().into(), limit: 9 };
+            Vec::from_iter(read_rows(&view, &rows).unwrap().rows.into_iter().map(|row| row.value))
+        };
+        let whole = [Completions::encode_value(&row)];
+        assert_eq!(values(&Completions::encode_key(&id), &[]), whole);
+        assert_eq!(values(&Completions::whole().0, &Completions::whole().1), whole);
+        assert!(values(&Results::whole().0, &Results::whole().1).is_empty());
     }
 }

@@ -8,7 +8,7 @@ use abide_model::protocol::{
     Code, Failure, Notification, NotificationId, PlainCommand, SetState, SignalId, StateKeyCommand,
 };
 use abide_model::restart::DEFAULT_ENTRY;
-use abide_model::table::{CompletionRow, Completions, Journals, Letters, Mailboxes, Table};
+use abide_model::table::{CompletionRow, Journals, Letters, Mailboxes};
 use bytes::Bytes;
 
 use crate::testing::*;
@@ -193,7 +193,7 @@ fn runs_of_workflows_and_edits_are_not_restarted() {
     {
         let mut world = ended(vec![]);
         let row = CompletionRow { target: Some(target), ..world.completion(id(1)) };
-        world.rows.0.insert(Completions::encode_key(&id(1)), Completions::encode_value(&row));
+        world.rows.put_ordered_result(id(1), &row);
         assert_eq!(refused(&mut world, restart(1)).0, 422);
     }
 }

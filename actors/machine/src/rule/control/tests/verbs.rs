@@ -4,7 +4,7 @@ use abide_model::command::{Body, Control, Form, Next, Verb};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::{Code, SignalId};
-use abide_model::table::{Completions, Expiries, Journals, TimerKey};
+use abide_model::table::{Completions, Journals, TimerKey};
 
 use crate::testing::*;
 
@@ -110,7 +110,7 @@ fn running_invocation_keeps_its_version() {
 fn purge_leaves_nothing_and_the_id_is_free() {
     let mut world = placed(Form::Flow, "completed").unwrap();
     world.apply(order(id(1), Verb::Purge));
-    assert!(world.rows.all::<Journals>().is_empty() && world.rows.all::<Expiries>().is_empty());
+    assert!(world.rows.all::<Journals>().is_empty() && world.expiry_times().is_empty());
     assert_eq!(world.apply_request(6, invoked(keyed(1, flow_on("k"))))[0], accepted(6, id(1)));
 }
 
@@ -123,7 +123,7 @@ fn purged_journal_leaves_the_result() {
         world.apply(order(id(1), Verb::PurgeJournal));
         assert!(world.rows.all::<Journals>().is_empty());
         assert_eq!(world.completion(id(1)).outcome, Some(ok("ok")));
-        assert_eq!(world.rows.all::<Expiries>().len(), 1);
+        assert_eq!(world.expiry_times().len(), 1);
         assert_eq!(world.changes_nothing(5, order(id(1), Verb::PurgeJournal)), [answered(5, Answer::Done)]);
         world.at(1000 + 9000).apply(fire());
         assert!(world.rows.all::<Completions>().is_empty());
