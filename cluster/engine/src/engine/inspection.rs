@@ -34,6 +34,7 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
 pub use self::keys::KeyCount;
+#[cfg(feature = "testing")]
 pub(super) use self::letters::LetterPageResult;
 pub(super) use self::prepared::RequestProgress;
 use super::read::PartitionReader;
