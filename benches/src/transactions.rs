@@ -15,6 +15,8 @@ use crate::indexes::{self, print_header, print_row};
 
 /// Enough callers to keep one account busy.
 const BUSY_CALLERS: u16 = 16;
+/// Callers of a busy account in either place of the key order. As the last part, it commits for many of them at once.
+const KEY_ORDER_CALLERS: u16 = 64;
 
 /// Prints each measurement of transactions on three nodes beside its baselines.
 #[derive(Debug, Parser)]
@@ -90,16 +92,27 @@ async fn run(args: &TransactionArgs) -> anyhow::Result<()> {
 
 async fn measure_nodes(args: &TransactionArgs) -> anyhow::Result<TransferFigures> {
     let bank = BankCluster::start(args).await?;
-    let turns = bank.measure(BankRequest::Turn, 1).await?;
+    let turns = bank.measure(BankRequest::Turn, 1).await?.load;
     let own = TransferFigures {
-        one_caller: bank.measure(BankRequest::Transaction, 1).await?,
-        busy_account: bank.measure(BankRequest::BusyTransaction, BUSY_CALLERS).await?,
-        all_accounts: bank.measure(BankRequest::Transaction, args.callers).await?,
+        one_caller: bank.measure(BankRequest::Transaction, 1).await?.load,
+        busy_account: bank.measure(BankRequest::BusyTransaction, BUSY_CALLERS).await?.load,
+        all_accounts: bank.measure(BankRequest::Transaction, args.callers).await?.load,
     };
-    let sends = bank.measure(BankRequest::Send, args.callers).await?;
+    let sends = bank.measure(BankRequest::Send, args.callers).await?.load;
     let baselines = TransferFigures { one_caller: turns, all_accounts: sends, busy_account: turns };
     own.print_beside(&baselines, ["a turn", "transfers by `send`", "one caller's turns"], args)?;
+    compare_key_orders(&bank).await?;
     Ok(own)
+}
+
+async fn compare_key_orders(bank: &BankCluster) -> anyhow::Result<()> {
+    let first = bank.measure(BankRequest::BusyTransaction, KEY_ORDER_CALLERS).await?;
+    let last = bank.measure(BankRequest::BusyLastTransaction, KEY_ORDER_CALLERS).await?;
+
+    let baseline = "an account that is the first part";
+    let rate = format!("transactions/s of {KEY_ORDER_CALLERS} callers on one account with `last_part_key`");
+    print_row(&rate, last.load.per_second, baseline, first.load.per_second)?;
+    print_row("syncs of a node per 100 of them", 100.0 * last.syncs_per_call, baseline, 100.0 * first.syncs_per_call)
 }
 
 impl TransferFigures {

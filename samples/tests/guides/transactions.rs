@@ -88,6 +88,22 @@ async fn refund_returns_after_the_credit(world: World) -> Result<(), Terminal> {
     Ok(())
 }
 
+#[abide::test(bind(Account))]
+async fn fee_reaches_the_account_that_comes_last(world: World) -> Result<(), Terminal> {
+    let client = world.client();
+    let alice = client.object::<Account>("alice");
+    alice.deposit(100).await?;
+    // ANCHOR: busy
+    let key = abide::client::last_part_key("fees");
+    assert_eq!(key, "fees-152");
+
+    let fees = client.object::<Account>(key);
+    client.transaction((alice.withdraw(1), fees.deposit(1))).await?;
+    // ANCHOR_END: busy
+    assert_eq!(world.state::<Account>("fees-152").balance, 1);
+    Ok(())
+}
+
 // ANCHOR: unique
 #[object]
 struct User {

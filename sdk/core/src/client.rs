@@ -27,7 +27,7 @@ pub use query::QueryCall;
 pub(crate) use request::UNENCODABLE;
 pub use request::{Caller, InsideCaller, Request};
 pub(crate) use transaction::ResultsDecoder;
-pub use transaction::{TransactionCall, TransactionError, TransactionParts};
+pub use transaction::{TransactionCall, TransactionError, TransactionParts, last_part_key};
 pub use transport::{
     Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, Start, Stop, Transport, TransportError,
 };

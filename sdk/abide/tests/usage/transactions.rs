@@ -6,6 +6,7 @@ mod endings;
 mod flows;
 #[cfg(feature = "http")]
 mod http;
+mod last_part;
 mod nodes;
 mod readers;
 mod requests;

@@ -1,6 +1,7 @@
 //! Combines requests into one request to the built-in target of transactions.
 
 mod error;
+mod last_part;
 mod parts;
 
 use std::future::IntoFuture;
@@ -12,6 +13,7 @@ use abide_model::transaction::{HANDLER, SERVICE};
 use bytes::Bytes;
 
 pub use self::error::TransactionError;
+pub use self::last_part::last_part_key;
 pub use self::parts::TransactionParts;
 use super::{Accepted, BoxFuture, Caller, Client, OutsideCaller, Request, Start, TurnCaller, TypedHandlers};
 use crate::error::AnyError;
