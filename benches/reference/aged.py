@@ -5,7 +5,6 @@ another build, compares new clusters of both builds instead.
 """
 
 import argparse
-import glob
 import json
 import os
 import shlex
@@ -19,9 +18,16 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from bursts import BURST_SECONDS, Shop, alternate, ratio_table
-from hosts import TARGET, ComparisonError, Host, exit_if_only_checking, run_script
+from clock import faketime_prefix, require_faketime
+from hosts import (
+    TARGET,
+    ComparisonError,
+    Host,
+    exit_if_only_checking,
+    positive,
+    run_script,
+)
 from servers import FIRST_PORT, READY_SECONDS_MAX, ClusterNode
-from windows import positive
 
 ROUNDS = 12
 # Rounds before each measurement. They fill the caches, and finish the merges that the start has caused.
@@ -31,7 +37,6 @@ KILLS = 3
 START_SECONDS = 90
 # The retention of the results of `change`. Those of the batches stay longer.
 DAY_SECONDS = 86_400
-FAKETIME_LIBRARIES = "/usr/lib/*/faketime/libfaketimeMT.so.1"
 
 
 @dataclass(frozen=True)
@@ -53,8 +58,8 @@ def parse_arguments() -> argparse.Namespace:
         parser.error("--nodes 3 needs BASELINE")
     if arguments.nodes > 1 and FIRST_PORT:
         parser.error("--nodes 3 needs more than ten ports: unset FIRST_PORT")
-    if not os.environ.get("BASELINE") and not glob.glob(FAKETIME_LIBRARIES):
-        parser.error(f"{FAKETIME_LIBRARIES} is missing: install the package faketime")
+    if not os.environ.get("BASELINE"):
+        require_faketime(parser)
     return arguments
 
 
@@ -126,8 +131,7 @@ def compare_ages(host: Host, scratch: Path, results: int) -> str:
     # Both nodes pay for the library that moves the clock.
     first_expiry = time.time() + START_SECONDS
     offset = filling.begun + DAY_SECONDS - first_expiry
-    library = glob.glob(FAKETIME_LIBRARIES)[0]
-    young.prefix = old.prefix = ["env", f"LD_PRELOAD={library}", f"FAKETIME={offset:+.2f}", "FAKETIME_DONT_FAKE_MONOTONIC=1"]
+    young.prefix = old.prefix = faketime_prefix(f"FAKETIME={offset:+.2f}")
     with young.started(), old.started():
         young.create_orders()
         await_answer(old.nodes[0], "new")

@@ -1,4 +1,4 @@
-"""Loads two clusters of `bench-shop` in alternating bursts, so that changes of the machine's speed affect both alike."""
+"""Loads clusters with orders in bursts. Two clusters alternate, so that changes of the machine's speed affect both alike."""
 
 import json
 import os
@@ -35,6 +35,8 @@ class Shop:
     program: str = "SHOP"
     # A command under which each node runs.
     prefix: list[str] = field(default_factory=list)
+    # Further flags of each node.
+    flags: list[str] = field(default_factory=list)
     daemons: list[Daemon] = field(default_factory=list)
 
     @contextmanager
@@ -43,16 +45,19 @@ class Shop:
         with ExitStack() as stack:
             self.daemons = []
             for node in self.nodes:
-                command = [*self.prefix, *abide_command(node, self.nodes, self.program)]
+                command = [*self.prefix, *abide_command(node, self.nodes, self.program), *self.flags]
                 self.daemons.append(stack.enter_context(node.host.started(f"shop-{node.number + 1}", command)))
             yield
 
-    def create_orders(self) -> None:
+    def settle(self) -> None:
         # A program whose port is taken ends at once. The load must not reach the port's owner.
         time.sleep(2)
         for daemon in self.daemons:
             daemon.peak_mib()
         settle_abide(self.nodes)
+
+    def create_orders(self) -> None:
+        self.settle()
         subprocess.run(Load(ORDERS, seconds=1, window=1).command(self.nodes), stdout=subprocess.DEVNULL, check=True)
 
     def change(self) -> int:
@@ -63,14 +68,14 @@ class Shop:
         """Sends batches for one burst. Returns the number of results."""
         return self.burst(BATCH_OBJECTS, BATCH_CALLERS, BATCH_CALLS)
 
-    def burst(self, objects: int, callers: int, batch: int) -> int:
+    def burst(self, objects: int, callers: int, batch: int, seconds: int = BURST_SECONDS) -> int:
         variables = {
             "LOAD_INGRESSES": " ".join(node.ingress for node in self.nodes),
             "LOAD_ORDERS": str(objects),
             "LOAD_BATCH": str(batch),
             "LOAD_TAG": str(time.time_ns()),
         }
-        options = f"-t{len(self.nodes)} -c{callers} -d{BURST_SECONDS}s --timeout 60s"
+        options = f"-t{len(self.nodes)} -c{callers} -d{seconds}s --timeout 60s"
         command = ["wrk", *shlex.split(options), "-s", str(SCRIPT), f"http://{self.nodes[0].ingress}"]
         output = subprocess.check_output(command, env=os.environ | variables, text=True)
         report = json.loads(output.splitlines()[-1])

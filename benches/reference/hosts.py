@@ -1,6 +1,8 @@
 """Runs commands on this machine, or on another one over ssh."""
 
+import argparse
 import os
+import re
 import resource
 import shlex
 import shutil
@@ -18,10 +20,18 @@ LOOPBACK = "127.0.0.1"
 PROGRAMS = ("ABIDE", "SERVICE", "RESTATE")
 # The default parent of local data. A temporary folder may be in memory.
 TARGET = Path(__file__).resolve().parents[2] / "target"
+# Linux reports CPU time in hundredths of a second.
+TICK_US = 10_000
 
 
 class ComparisonError(Exception):
     """The comparison cannot continue."""
+
+
+def positive(text: str) -> int:
+    if not re.fullmatch(r"\d+(_\d+)*", text) or int(text) < 1:
+        raise argparse.ArgumentTypeError("must be a positive integer")
+    return int(text)
 
 
 def exit_if_only_checking() -> None:
@@ -135,6 +145,21 @@ class Daemon:
         """Returns the peak memory. Raises an error with the end of the log if the program has ended."""
         line = self.host.run(f"grep -s VmHWM /proc/{self.pid}/status || true")
         if not line:
-            log = self.host.run(f"tail -n 20 {self.name}.log")
-            raise ComparisonError(f"{self.host.address}: {self.name} has ended:\n{log}")
+            raise self.ending()
         return int(line.split()[1]) // 1024
+
+    def cpu_us(self) -> int:
+        """Returns the user and system time since the start. Raises an error like `peak_mib`."""
+        stat = self.host.run(f"cat /proc/{self.pid}/stat || true")
+        if not stat:
+            raise self.ending()
+        user_ticks, system_ticks = stat.rpartition(")")[2].split()[11:13]
+        return (int(user_ticks) + int(system_ticks)) * TICK_US
+
+    def ending(self) -> ComparisonError:
+        log = self.host.run(f"tail -n 20 {self.name}.log")
+        return ComparisonError(f"{self.host.address}: {self.name} has ended:\n{log}")
+
+
+def total_cpu_us(daemons: list[Daemon]) -> int:
+    return sum(daemon.cpu_us() for daemon in daemons)

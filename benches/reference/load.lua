@@ -30,7 +30,8 @@ end
 function done(summary, latency)
   local errors = summary.errors
   local failed = errors.status + errors.connect + errors.read + errors.write + errors.timeout
-  local rate = (summary.requests - errors.status) / summary.duration * 1e6
-  io.write(string.format('{"rate": %f, "p50_ms": %f, "max_ms": %f, "failed": %d}\n',
-    rate, latency:percentile(50) / 1e3, latency.max / 1e3, failed))
+  local calls = summary.requests - errors.status
+  local rate = calls / summary.duration * 1e6
+  io.write(string.format('{"calls": %d, "rate": %f, "p50_ms": %f, "max_ms": %f, "failed": %d}\n',
+    calls, rate, latency:percentile(50) / 1e3, latency.max / 1e3, failed))
 end

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from http.client import HTTPConnection
 from pathlib import Path
 
-from hosts import ComparisonError
+from hosts import ComparisonError, Daemon, total_cpu_us
 
 HOT_CONNECTIONS = 63
 READ_KEYS = 1_000
@@ -26,6 +26,12 @@ class Figures:
     p50_ms: float
     max_ms: float
     failed: int
+    # The CPU time of all nodes per call.
+    cpu_us: float
+
+    @property
+    def is_valid(self) -> bool:
+        return self.failed == 0 and self.rate > 0
 
 
 @dataclass(frozen=True)
@@ -37,11 +43,11 @@ class Workload:
     connections: int
     keys: int = 1
 
-    def measure(self, ingresses: list[str], seconds: int) -> Figures:
-        self.apply(ingresses, WARMUP_SECONDS)
-        return self.apply(ingresses, seconds)
+    def measure(self, ingresses: list[str], daemons: list[Daemon], seconds: int) -> Figures:
+        self.apply(ingresses, daemons, WARMUP_SECONDS)
+        return self.apply(ingresses, daemons, seconds)
 
-    def apply(self, ingresses: list[str], seconds: int) -> Figures:
+    def apply(self, ingresses: list[str], daemons: list[Daemon], seconds: int) -> Figures:
         threads_per_node = max(1, self.connections // len(ingresses) // CONNECTIONS_PER_THREAD)
         threads = min(self.connections, len(ingresses) * threads_per_node)
         command = ["wrk", f"-t{threads}", f"-c{self.connections}", f"-d{seconds}", f"--timeout={TIMEOUT_SECONDS}"]
@@ -52,11 +58,20 @@ class Workload:
             "LOAD_KEYS": str(self.keys),
             "LOAD_BODY": self.body,
         }
+        before_us = total_cpu_us(daemons)
         output = subprocess.check_output(command, env=os.environ | variables, text=True)
-        figures = Figures(**json.loads(output.splitlines()[-1]))
+        spent_us = total_cpu_us(daemons) - before_us
+
+        report = json.loads(output.splitlines()[-1])
+        calls = report.pop("calls")
+        figures = Figures(**report, cpu_us=spent_us / max(1, calls))
         # wrk abandons its calls in flight. They would slow down the next run, and the slower server's the most.
         time.sleep(figures.max_ms / 1e3 if figures.rate > 0 else seconds)
         return figures
+
+
+def state_workload(connections: int) -> Workload:
+    return Workload("state of 100,000 keys", "/Cashback/k%d/spend", "1", connections, keys=100_000)
 
 
 def workloads(connections: int) -> list[Workload]:
@@ -64,7 +79,7 @@ def workloads(connections: int) -> list[Workload]:
     return [
         Workload("three steps", "/Parcel/ship", '"a lamp"', 1),
         Workload("three steps", "/Parcel/ship", '"a lamp"', connections),
-        Workload("state of 100,000 keys", "/Cashback/k%d/spend", "1", connections, keys=100_000),
+        state_workload(connections),
         Workload("one key", "/Cashback/hot/spend", "1", HOT_CONNECTIONS),
         Workload("one key, as a turn", "/Points/hot/add", "1", HOT_CONNECTIONS),
         Workload(f"reads of {READ_KEYS:,} keys, as turns", "/Points/k%d/total", "", connections, keys=READ_KEYS),

@@ -1,15 +1,18 @@
 """Starts a cluster of either server, with a copy of the service on each host."""
 
+import argparse
 import json
 import os
 import re
+import secrets
 import shlex
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
 
-from hosts import LOOPBACK, ComparisonError, Daemon, Host
+from hosts import LOOPBACK, ComparisonError, Daemon, Host, positive
 
 # The variable selects ten consecutive ports, so that several runs can share a machine.
 try:
@@ -23,6 +26,9 @@ SERVICE_PORT = FIRST_PORT + 9 if FIRST_PORT else 19082
 READY_SECONDS_MAX = 180
 # Time in which a new cluster of Restate spreads its replicas and leaders.
 RESTATE_SPREAD_SECONDS = 20
+# Restate's default is 24, but fewer can be faster on few cores. Abide always runs with its default of 8.
+RESTATE_PARTITIONS = (4, 8, 24)
+BACKUP_WINDOW = "7d"
 
 
 class ClusterNode:
@@ -46,7 +52,7 @@ class ClusterNode:
         return self.host.run(shlex.join(words))
 
 
-def restate_command(node: ClusterNode, nodes: list[ClusterNode]) -> list[str]:
+def restate_command(node: ClusterNode, nodes: list[ClusterNode], partitions: int) -> list[str]:
     return [
         "env",
         "DO_NOT_TRACK=1",
@@ -58,6 +64,7 @@ def restate_command(node: ClusterNode, nodes: list[ClusterNode]) -> list[str]:
         f"RESTATE_ADMIN__BIND_ADDRESS={node.admin}",
         *node.host.programs["RESTATE"],
         "--listen-mode=tcp",
+        f"--default-num-partitions={partitions}",
         f"--node-name=n{node.number + 1}",
         f"--base-dir={node.data}",
         f"--bind-address={node.peer}",
@@ -110,6 +117,36 @@ def register_service(nodes: list[ClusterNode]) -> None:
         node.request(f"{node.ingress}/Parcel/ship", "a lamp")
 
 
+@contextmanager
+def running_service(host: Host) -> Iterator[Daemon]:
+    with host.started("service", ["env", f"BIND_IP={LOOPBACK}", f"PORT={SERVICE_PORT}", *host.programs["SERVICE"]]) as daemon:
+        yield daemon
+
+
+def backup_folder(host: Host) -> str:
+    return f"{host.folder}/backup"
+
+
+@contextmanager
+def continuous_backup(host: Host) -> Iterator[list[str]]:
+    """Yields the flags of an encrypted continuous backup, for nodes on `host`. Removes the backup afterwards."""
+    host.run(f"umask 077 && echo {secrets.token_hex(32)} > backup.key")
+    try:
+        yield [f"--snapshot.to={backup_folder(host)}", f"--snapshot.key={host.folder}/backup.key", f"--snapshot.window={BACKUP_WINDOW}"]
+    finally:
+        host.run(f"rm -rf {shlex.quote(backup_folder(host))}")
+
+
+def check_backup(nodes: list[ClusterNode]) -> None:
+    """A backup that fails costs little, and no call reveals it."""
+    metrics = "\n".join(node.request(f"{node.admin}/metrics") for node in nodes)
+    if not any(gauges(metrics, "abide_backup_uploaded_bytes_total")):
+        raise ComparisonError("the nodes have uploaded no log")
+    for name in ("abide_backup_gaps_total", "abide_snapshot_failures_total"):
+        if any(gauges(metrics, name)):
+            raise ComparisonError(f"the backup is incomplete: {name} is above 0")
+
+
 @dataclass(frozen=True)
 class Server:
     name: str
@@ -117,6 +154,12 @@ class Server:
     settle: Callable[[list[ClusterNode]], None]
     # A native program has its own handlers.
     has_service: bool = True
+    # Only for Abide, and only if all nodes share a host.
+    has_backup: bool = False
+
+    @property
+    def file_name(self) -> str:
+        return re.sub(r"\W+", "-", self.name.lower())
 
     @contextmanager
     def cluster(self, nodes: list[ClusterNode], prefix: Sequence[str] = ()) -> Iterator[list[Daemon]]:
@@ -124,12 +167,12 @@ class Server:
         with ExitStack() as stack:
             services = []
             for host in {node.host for node in nodes if self.has_service}:
-                command = ["env", f"BIND_IP={LOOPBACK}", f"PORT={SERVICE_PORT}", *host.programs["SERVICE"]]
-                services.append(stack.enter_context(host.started("service", command)))
+                services.append(stack.enter_context(running_service(host)))
+            flags = stack.enter_context(continuous_backup(nodes[0].host)) if self.has_backup else []
             servers = []
             for node in nodes:
                 stack.callback(node.host.run, f"rm -rf {shlex.quote(node.data)}")
-                started = node.host.started(f"{self.name}-{node.number + 1}", [*prefix, *self.command(node, nodes)])
+                started = node.host.started(f"{self.file_name}-{node.number + 1}", [*prefix, *self.command(node, nodes), *flags])
                 servers.append(stack.enter_context(started))
             # A program whose port is taken ends at once. The load must not reach the port's owner.
             time.sleep(2)
@@ -139,6 +182,8 @@ class Server:
                 register_service(nodes)
             self.settle(nodes)
             yield servers
+            if self.has_backup:
+                check_backup(nodes)
 
 
 def native(name: str, program: str) -> Server:
@@ -146,5 +191,20 @@ def native(name: str, program: str) -> Server:
     return Server(name, lambda node, nodes: abide_command(node, nodes, program), settle_abide, has_service=False)
 
 
-RESTATE = Server("Restate", restate_command, settle_restate)
+def restate(partitions: int) -> Server:
+    return Server(f"Restate with {partitions} partitions", partial(restate_command, partitions=partitions), settle_restate)
+
+
+def add_partitions_argument(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--partitions",
+        type=positive,
+        nargs="+",
+        default=RESTATE_PARTITIONS,
+        metavar="N",
+        help="Restate runs with each of these numbers, and its best result counts (default: 4 8 24)",
+    )
+
+
 ABIDE = Server("Abide", abide_command, settle_abide)
+ABIDE_WITH_BACKUP = Server("Abide with backups", abide_command, settle_abide, has_backup=True)

@@ -15,11 +15,18 @@ from threading import Event
 
 import plateau
 import results
-from hosts import TARGET, ComparisonError, Host, exit_if_only_checking, run_script
+from hosts import (
+    TARGET,
+    ComparisonError,
+    Host,
+    exit_if_only_checking,
+    positive,
+    run_script,
+)
 from plots import Curve, draw
 from servers import ClusterNode, gauges, native
 from visitors import visit_until
-from windows import Load, Run, Window, per_call, positive, rate
+from windows import Load, Run, Window, per_call, rate
 
 NODES = 3
 # Simultaneous calls share their commits, so the same CPU time moves more data.

@@ -12,6 +12,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 
 from hosts import (
@@ -21,8 +22,17 @@ from hosts import (
     Host,
     exit_if_only_checking,
     run_script,
+    total_cpu_us,
 )
-from servers import ABIDE, READY_SECONDS_MAX, RESTATE, SERVICE_PORT, ClusterNode, Server
+from servers import (
+    ABIDE,
+    READY_SECONDS_MAX,
+    SERVICE_PORT,
+    ClusterNode,
+    Server,
+    add_partitions_argument,
+    restate,
+)
 
 LIBRARIES = Path(__file__).resolve().parents[2] / "tests/e2e/services/kafka/target/dependency"
 BROKER = f"{LOOPBACK}:{SERVICE_PORT + 1}"
@@ -45,12 +55,20 @@ group.initial.rebalance.delay.ms=0
 """
 
 
+@dataclass(frozen=True)
+class Reading:
+    records_per_second: float
+    # The CPU time of all nodes per record.
+    cpu_us: float
+
+
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="reference.sh kafka", description=__doc__)
     parser.add_argument("--records", type=int, default=102_400, help="a multiple of --keys (default: 102400)")
     parser.add_argument("--keys", type=int, default=256, help="number of objects (default: 256)")
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=1, help="cluster size (default: 1)")
     parser.add_argument("--scratch", default=str(TARGET), help="parent of the data (default: `target`)")
+    add_partitions_argument(parser)
     arguments = parser.parse_args()
     if arguments.keys < 1 or arguments.records < 1 or arguments.records % arguments.keys != 0:
         parser.error("--records must be a positive multiple of --keys")
@@ -94,21 +112,23 @@ def await_totals(node: ClusterNode, sink: str, keys: int, expected: int) -> None
                 time.sleep(0.05)
 
 
-def measure(server: Server, nodes: list[ClusterNode], records: int, keys: int) -> dict[str, float]:
-    """Returns the records per second of each sink."""
+def measure(server: Server, nodes: list[ClusterNode], records: int, keys: int) -> dict[str, Reading]:
+    """Returns the figures of each sink."""
     first = nodes[0]
-    rates = {}
+    readings = {}
     for sink in SINKS:
-        with server.cluster(nodes):
+        with server.cluster(nodes) as daemons:
             first.request(f"{first.admin}/kafka-clusters", {"name": "main", "properties": {"bootstrap.servers": BROKER}})
             options = {"auto.offset.reset": "earliest"}
             subscription = {"source": f"kafka://main/{TOPIC}", "sink": f"service://{sink}", "options": options}
+            before_us = total_cpu_us(daemons)
             begun = time.monotonic()
             first.request(f"{first.admin}/subscriptions", subscription)
             await_totals(first, sink, keys, records // keys)
-            rates[sink] = records / (time.monotonic() - begun)
-        print(f"{server.name}, {sink}: {rates[sink]:,.0f} records/s", file=sys.stderr)
-    return rates
+            rate = records / (time.monotonic() - begun)
+            readings[sink] = Reading(rate, (total_cpu_us(daemons) - before_us) / records)
+        print(f"{server.name}, {sink}: {rate:,.0f} records/s", file=sys.stderr)
+    return readings
 
 
 def main() -> None:
@@ -118,11 +138,17 @@ def main() -> None:
     with host.prepared(arguments.scratch), broker(host):
         fill(arguments.records, arguments.keys)
         nodes = [ClusterNode(host, number) for number in range(arguments.nodes)]
-        theirs, ours = (measure(server, nodes, arguments.records, arguments.keys) for server in (RESTATE, ABIDE))
+        by_partitions = {count: measure(restate(count), nodes, arguments.records, arguments.keys) for count in arguments.partitions}
+        abide = measure(ABIDE, nodes, arguments.records, arguments.keys)
     print(f"\n{arguments.records:,} records for {arguments.keys:,} keys, cluster of {arguments.nodes}\n")
-    print("| handler | Restate /s | Abide /s | ratio |\n|---|---|---|---|")
+    print("| handler | Restate's best partitions | Restate /s | Abide /s | ratio | Restate CPU µs | Abide CPU µs |")
+    print("|---" * 7 + "|")
     for sink, form in SINKS.items():
-        print(f"| `{sink}`, {form} | {theirs[sink]:,.0f} | {ours[sink]:,.0f} | {ours[sink] / theirs[sink]:.1f} |")
+        _, best = max((readings[sink].records_per_second, count) for count, readings in by_partitions.items())
+        theirs, ours = by_partitions[best][sink], abide[sink]
+        rates = f"{theirs.records_per_second:,.0f} | {ours.records_per_second:,.0f}"
+        ratio = ours.records_per_second / theirs.records_per_second
+        print(f"| `{sink}`, {form} | {best} | {rates} | {ratio:.1f} | {theirs.cpu_us:,.0f} | {ours.cpu_us:,.0f} |")
 
 
 if __name__ == "__main__":

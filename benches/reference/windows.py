@@ -1,6 +1,5 @@
 """Applies a load with `bench-orders`, and samples the nodes after each window of time."""
 
-import argparse
 import json
 import os
 import re
@@ -18,14 +17,6 @@ from servers import ClusterNode
 MIB = 1 << 20
 LINES_PER_KB = 5
 BLOCK_BYTES = 512
-# Linux reports CPU time in hundredths of a second.
-TICK_US = 10_000
-
-
-def positive(text: str) -> int:
-    if not re.fullmatch(r"\d+(_\d+)*", text) or int(text) < 1:
-        raise argparse.ArgumentTypeError("must be a positive integer")
-    return int(text)
 
 
 @dataclass(frozen=True)
@@ -73,12 +64,15 @@ class Period:
 
 @dataclass(frozen=True)
 class Usage:
-    """A sample of one node. The first three fields count from its start."""
+    """A sample of one node. The first five fields count from its start."""
 
     cpu_us: int
     disk_bytes: int
     # Bytes passed to `write`, which may include sockets. Unlike `disk_bytes`, they are not rounded up to pages.
     write_call_bytes: int
+    disk_read_bytes: int
+    # Bytes returned by `read`, which include those from the page cache.
+    read_call_bytes: int
     memory_mib: float
     peak_mib: float
     folder_mib: float
@@ -96,13 +90,14 @@ def folder_bytes(node: ClusterNode) -> int:
 
 def sample(node: ClusterNode, daemon: Daemon) -> Usage:
     peak_mib = daemon.peak_mib()
-    text = node.host.run(f'cd /proc/{daemon.pid} && cat stat io status && echo "files: $(ls fd | wc -l)"')
-    user_ticks, system_ticks = text.splitlines()[0].rpartition(")")[2].split()[11:13]
+    text = node.host.run(f'cd /proc/{daemon.pid} && cat io status && echo "files: $(ls fd | wc -l)"')
     values = {name: int(value) for name, value in re.findall(r"^(\w+):[ \t]+(\d+)", text, re.MULTILINE)}
     return Usage(
-        cpu_us=(int(user_ticks) + int(system_ticks)) * TICK_US,
+        cpu_us=daemon.cpu_us(),
         disk_bytes=values["write_bytes"] - values["cancelled_write_bytes"],
         write_call_bytes=values["wchar"],
+        disk_read_bytes=values["read_bytes"],
+        read_call_bytes=values["rchar"],
         memory_mib=values["VmRSS"] / 1024,
         peak_mib=peak_mib,
         folder_mib=folder_bytes(node) / MIB,
