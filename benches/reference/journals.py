@@ -261,7 +261,7 @@ def figures(first: Reading, last: Reading, pace: int) -> dict[str, float]:
         "all uploads ÷ the log": uploaded_bytes / log_bytes,
         f"uploads in a day at {pace:,} calls a second, GB": uploaded_bytes / calls * pace * DAY_SECONDS / 1e9,
         "measured calls": calls,
-        "measured cuts": last.cuts - first.cuts,
+        "measured cuts": round(last.cuts - first.cuts, 2),
         "calls per second of the node's clock": calls / (last.clock - first.clock),
         "rows added per call, less the expired ones": (last.stored_rows - first.stored_rows) / calls,
         "last cut, MiB": last.stored_bytes / MIB,
