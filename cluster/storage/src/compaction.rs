@@ -6,26 +6,30 @@
 //! |---|---|---|
 //! | journal | a flush finds more than 64 MB in the journal | pads the journal with tombstones |
 //! | table | a merge reaches the last level, and no snapshot is older | waits for old snapshots, and merges all tables |
-//! | blob file | a quarter of the file is stale | moves all live values to new files |
+//! | blob file | the file is unused, or a merge rewrites it | moves all live values to new files |
 //! | replaced file | a later memtable rotation finds no reader | rotates until the files are gone |
 //!
-//! The steps use hidden parts of the API of fjall 3.1, so the last one checks the directory. Run
+//! Each step covers both keyspaces of a state store. The steps use hidden parts of the API of fjall 3.1, so the last one checks the directory. Run
 //! `tests/compaction.rs` when upgrading fjall.
 
+mod blob_usage;
+mod collector;
 mod relocation;
 mod writeback;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::{fs, io, mem};
 
 use fjall::{AbstractTree as _, Keyspace, OwnedWriteBatch, PersistMode, SeqNo};
 
 use crate::database::Database;
 use crate::reclaim::Reclaimer;
-use crate::{StorageError, files, manifest};
+use crate::results::ResultKeyspace;
+use crate::{StorageError, files, manifest, tuning};
+pub(crate) use collector::Collector;
 pub(crate) use relocation::Relocation;
 use relocation::RowRewrite;
 
@@ -61,6 +65,7 @@ pub struct Compaction {
     store: &'static str,
     dir: PathBuf,
     keyspace: Keyspace,
+    results: Arc<OnceLock<ResultKeyspace>>,
     db: fjall::Database,
     sync_turn: Arc<Mutex<()>>,
     compresses: Arc<AtomicBool>,
@@ -93,6 +98,7 @@ impl Compaction {
             store: database.store_dir.store,
             dir: database.store_dir.dir.clone(),
             keyspace: database.keyspace.clone(),
+            results: Arc::clone(&database.results),
             db: database.db.clone(),
             sync_turn: Arc::clone(&database.sync_turn),
             compresses: Arc::clone(&database.compresses),
@@ -104,7 +110,7 @@ impl Compaction {
     /// Returns the free disk space that the compaction may use, in bytes. Two merges may each copy the store.
     #[must_use]
     pub fn space_needed(&self) -> u64 {
-        2 * self.keyspace.disk_space() + PADDING_BYTES_MAX
+        2 * self.keyspaces().map(Keyspace::disk_space).sum::<u64>() + PADDING_BYTES_MAX
     }
 
     /// Performs the next step. One step rewrites the whole store, and fails early once `stop` is set.
@@ -149,6 +155,7 @@ impl Compaction {
         self.stage = Stage::DropJournals { newest, seqno, batches };
         if journals.last() != Some(&newest) {
             self.rotate()?;
+            self.rotate_results()?;
             return Ok(CompactionProgress::AwaitsFlush);
         }
         // The flush in progress may seal the journal, so further padding could be wasted.
@@ -169,12 +176,12 @@ impl Compaction {
         let mut old = self.live_files();
         let rewrite =
             if self.compresses.load(Ordering::Acquire) { RowRewrite::BlobsAndPlainRows } else { RowRewrite::Blobs };
-        let merged = Relocation::run(rewrite, stop, || self.keyspace.major_compact());
-        merged.map_err(|error| self.error(error))?;
-        if self.keyspace.fragmented_blob_bytes() > 0 {
-            // A merge drops only the blob files that an earlier one has emptied.
-            let merged = Relocation::run(RowRewrite::Nothing, stop, || self.keyspace.major_compact());
-            merged.map_err(|error| self.error(error))?;
+        for keyspace in self.keyspaces() {
+            self.merge_tables(keyspace, rewrite.clone(), stop)?;
+            if keyspace.fragmented_blob_bytes() > 0 {
+                // A merge drops only the blob files that an earlier one has emptied.
+                self.merge_tables(keyspace, RowRewrite::Nothing, stop)?;
+            }
         }
         // Earlier merges may have left replaced files, which `old` does not list.
         let stored = self.stored_files()?;
@@ -184,6 +191,24 @@ impl Compaction {
         }
         old.extend(stored.difference(&live).cloned());
         Ok(old)
+    }
+
+    /// Merges all tables of `keyspace` into its last level.
+    fn merge_tables(
+        &self,
+        keyspace: &Keyspace,
+        rewrite: RowRewrite,
+        stop: &Arc<AtomicBool>,
+    ) -> Result<(), StorageError> {
+        let merge = || {
+            if *keyspace == self.keyspace {
+                return keyspace.major_compact();
+            }
+            // fjall's later merges could find no small enough range among tables of its default size.
+            let oldest = self.db.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
+            Ok(keyspace.tree.major_compact(tuning::RESULT_TABLE_BYTES, oldest)?)
+        };
+        Relocation::run(rewrite, stop, merge).map_err(|error| self.error(error))
     }
 
     fn drop_files(&mut self, mut old: BTreeSet<PathBuf>) -> Result<CompactionProgress, StorageError> {
@@ -205,7 +230,7 @@ impl Compaction {
 
     /// Writes and syncs `rows` tombstones.
     fn pad(&self, rows: usize) -> Result<(), StorageError> {
-        self.reclaimer.advance(&self.keyspace);
+        self.reclaim();
         let mut batch = OwnedWriteBatch::with_capacity(self.db.clone(), rows);
         for _ in 0..rows {
             batch.remove(&self.keyspace, bytes::Bytes::from_static(&PADDING_KEY));
@@ -225,12 +250,36 @@ impl Compaction {
         self.keyspace.rotate_memtable().map(drop).map_err(|error| self.error(error))
     }
 
-    /// Returns the tables and blob files of the current version.
+    /// Starts a flush of the results, if they have changed.
+    fn rotate_results(&self) -> Result<(), StorageError> {
+        let Some(ResultKeyspace { keyspace, .. }) = self.results.get() else { return Ok(()) };
+        if keyspace.sealed_memtable_count() > 0 {
+            return Ok(());
+        }
+        keyspace.rotate_memtable().map(drop).map_err(|error| self.error(error))
+    }
+
+    /// See [`Database::reclaim`].
+    fn reclaim(&self) {
+        self.reclaimer.advance(&self.keyspace);
+        if let Some(results) = self.results.get() {
+            results.reclaimer.advance(&results.keyspace);
+        }
+    }
+
+    fn keyspaces(&self) -> impl Iterator<Item = &Keyspace> {
+        std::iter::once(&self.keyspace).chain(self.results.get().map(|results| &results.keyspace))
+    }
+
+    /// Returns the tables and blob files of the current versions.
     fn live_files(&self) -> BTreeSet<PathBuf> {
-        let version = self.keyspace.tree.current_version();
-        let path = |folder: &str, id: u64| self.keyspace.path().join(folder).join(id.to_string());
-        let mut files: BTreeSet<PathBuf> = version.iter_tables().map(|table| path(TABLES, table.id())).collect();
-        files.extend(version.blob_files.iter().map(|file| path(BLOBS, file.id())));
+        let mut files = BTreeSet::new();
+        for keyspace in self.keyspaces() {
+            let version = keyspace.tree.current_version();
+            let path = |folder: &str, id: u64| keyspace.path().join(folder).join(id.to_string());
+            files.extend(version.iter_tables().map(|table| path(TABLES, table.id())));
+            files.extend(version.blob_files.iter().map(|file| path(BLOBS, file.id())));
+        }
         files
     }
 
@@ -247,8 +296,11 @@ impl Compaction {
     }
 
     fn folders(&self) -> Vec<PathBuf> {
-        let mut folders = vec![self.keyspace.path().join(TABLES)];
-        folders.extend(self.keyspace.is_kv_separated().then(|| self.keyspace.path().join(BLOBS)));
+        let mut folders = Vec::new();
+        for keyspace in self.keyspaces() {
+            folders.push(keyspace.path().join(TABLES));
+            folders.extend(keyspace.is_kv_separated().then(|| keyspace.path().join(BLOBS)));
+        }
         folders
     }
 

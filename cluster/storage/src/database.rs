@@ -3,12 +3,14 @@
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, atomic::AtomicBool},
+    sync::{Arc, Mutex, OnceLock, atomic::AtomicBool},
 };
 
 use fjall::{CompressionType, Keyspace, KeyspaceCreateOptions, compaction::filter::Factory, config::CompressionPolicy};
 
-use crate::{StorageError, compaction::Relocation, files, large_rows, reclaim::Reclaimer, tuning};
+use crate::{
+    StorageError, compaction::Relocation, files, large_rows, reclaim::Reclaimer, results::ResultKeyspace, tuning,
+};
 
 /// The lowest journal size limit that fjall accepts.
 const JOURNAL_BYTES_MIN: u64 = 64 << 20;
@@ -23,7 +25,7 @@ pub(crate) const WORKERS: usize = 3;
 /// File descriptors that the log store caches for its tables. It reads them rarely.
 pub(crate) const LOG_CACHED_FILES: usize = 48;
 
-/// File descriptors that the state store caches for its tables.
+/// File descriptors that the state store caches for the tables and blob files of both keyspaces.
 pub(crate) const STATE_CACHED_FILES: usize = 192;
 
 /// File descriptors to reserve for both stores: their caches, plus an allowance for journals, locks and compactions.
@@ -43,11 +45,13 @@ pub(crate) struct DatabaseOptions {
     pub(crate) tuned: bool,
 }
 
-/// An open database with its one keyspace.
+/// An open database with its keyspaces.
 ///
 /// Fields drop in order, so the directory lock is released last.
 pub(crate) struct Database {
     pub(crate) keyspace: Keyspace,
+    /// Set once a state store has its second keyspace.
+    pub(crate) results: Arc<OnceLock<ResultKeyspace>>,
     pub(crate) db: fjall::Database,
     /// Held from a write of the log or of a compaction until its sync, because the log must never have two unsynced
     /// batches.
@@ -61,7 +65,8 @@ pub(crate) struct Database {
 impl Database {
     /// Opens the database, or creates it if its directory is missing.
     pub(crate) fn open(store_dir: StoreDir, options: DatabaseOptions) -> Result<Self, StorageError> {
-        let filters: Arc<dyn Factory> = Arc::new(Relocation::new(&store_dir.dir));
+        let engine = store_dir.dir.clone();
+        let filters = move |name: &str| Some(Arc::new(Relocation::new(&engine, name)) as Arc<dyn Factory>);
         let db = fjall::Database::builder(&store_dir.dir)
             // Recovery of compressed journals depends on bit-identical output of the compressor.
             .journal_compression(CompressionType::None)
@@ -70,16 +75,17 @@ impl Database {
             .max_journaling_size(options.journal_bytes_max.max(JOURNAL_BYTES_MIN))
             .cache_size(options.cache_bytes)
             .max_cached_files(Some(options.cached_files))
-            .with_compaction_filter_factories(Arc::new(move |_: &str| Some(Arc::clone(&filters))))
+            .with_compaction_filter_factories(Arc::new(filters))
             .open()
             .map_err(|error| store_dir.error("open", error))?;
+        if db.keyspace_count() > 0 && !db.keyspace_exists(store_dir.store) {
+            let reason = "only the keyspace of the results is left".into();
+            return Err(StorageError::GuardDamaged { path: store_dir.dir.join("keyspaces"), reason });
+        }
         let keyspace = db
             .keyspace(store_dir.store, || {
-                let create = KeyspaceCreateOptions::default()
-                    .max_memtable_size(options.memtable_bytes)
-                    .data_block_compression_policy(CompressionPolicy::disabled());
-                let create = large_rows::separation(create);
-                if options.tuned { tuning::tuned(create) } else { create }
+                let create = large_rows::separation(keyspace_options(options.memtable_bytes));
+                if options.tuned { tuning::tuned(store_dir.store, create) } else { create }
             })
             .map_err(|error| store_dir.error("open", error))?;
         if let Some(root) = store_dir.dir.parent() {
@@ -88,12 +94,21 @@ impl Database {
         }
         Ok(Self {
             keyspace,
+            results: Arc::default(),
             db,
             sync_turn: Arc::default(),
             compresses: Arc::default(),
             reclaimer: Arc::default(),
             store_dir,
         })
+    }
+
+    /// Frees the files and memtables that fjall has replaced in either keyspace.
+    pub(crate) fn reclaim(&self) {
+        self.reclaimer.advance(&self.keyspace);
+        if let Some(results) = self.results.get() {
+            results.reclaimer.advance(&results.keyspace);
+        }
     }
 
     pub(crate) fn read_error(&self, error: fjall::Error) -> StorageError {
@@ -103,6 +118,13 @@ impl Database {
     pub(crate) fn indeterminate(&self, error: impl std::fmt::Display) -> StorageError {
         StorageError::Indeterminate { store: self.store_dir.store, reason: error.to_string() }
     }
+}
+
+/// Returns the options that all keyspaces share.
+pub(crate) fn keyspace_options(memtable_bytes: u64) -> KeyspaceCreateOptions {
+    KeyspaceCreateOptions::default()
+        .max_memtable_size(memtable_bytes)
+        .data_block_compression_policy(CompressionPolicy::disabled())
 }
 
 impl std::fmt::Debug for Database {

@@ -51,9 +51,9 @@ pub enum StorageError {
         recovered: u64,
     },
 
-    /// A helper file next to the log (its manifest or its watermark) is missing or does not parse.
+    /// A file that proves a store complete is missing, does not parse, or contradicts the store.
     #[error(
-        "`{}` cannot be trusted: {reason}; it guards the log against silent loss, so keep the files, and \
+        "`{}` cannot be trusted: {reason}; the store may have lost data, so keep the files, and \
          replace a cluster member with an empty folder, or restore a single node from snapshots",
         path.display()
     )]

@@ -1,4 +1,6 @@
-//! The state store on fjall.
+//! The state store on fjall. It keeps [results](crate::results) in a second keyspace.
+
+mod rows;
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -12,16 +14,20 @@ use std::{
 
 use abide_model::level;
 use bytes::Bytes;
-use fjall::{Guard, Keyspace, OwnedWriteBatch, PersistMode, Readable as _, Slice, Snapshot};
+use fjall::{Keyspace, OwnedWriteBatch, PersistMode, Snapshot};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     Compaction, StateSnapshot, StateStore, StateWrite, StorageError,
-    compression::{compress_row, plain_row},
+    compaction::Collector,
+    compression::compress_row,
     database::{Database, DatabaseOptions, STATE_CACHED_FILES, StoreDir, WORKERS},
-    long_keys::{self, KeyGroup, row_range},
-    preflight, tuning,
+    long_keys::{self, KeyGroup},
+    preflight,
+    results::{ResultKeyspace, is_result},
+    tuning,
 };
+use rows::{ScanOrder, ScanRange, StoredRows};
 
 const STORE: &str = "state";
 const ADVICE: &str = "replace a cluster member with an empty folder, or restore a single node from snapshots";
@@ -34,7 +40,7 @@ const ADVICE: &str = "replace a cluster member with an empty folder, or restore 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct FjallStateSettings {
-    /// Memtable size that triggers a flush.
+    /// Memtable size that triggers a flush. Each of the two keyspaces has its own memtable.
     pub memtable_bytes: u64,
     /// Total journal size at which fjall flushes to evict journals; at least 64 MiB. Bounds the time to open the store.
     pub journal_bytes_max: u64,
@@ -57,7 +63,10 @@ impl Default for FjallStateSettings {
 /// not, synced state was lost.
 #[derive(Debug)]
 pub struct FjallState {
+    /// Comes first, so that its thread ends before the database closes.
+    _collector: Collector,
     database: Database,
+    memtable_bytes: u64,
     poisoned: AtomicBool,
     /// Held from the read of a [`KeyGroup`] until its write, so that concurrent batches lose no change.
     group_writer: Mutex<()>,
@@ -67,12 +76,13 @@ impl FjallState {
     /// Opens the store in `dir`, or creates it.
     ///
     /// # Errors
-    /// [`StorageError::InUse`], [`StorageError::JournalDamaged`], [`StorageError::Engine`], [`StorageError::Io`].
+    /// [`StorageError::InUse`], [`StorageError::JournalDamaged`], [`StorageError::GuardDamaged`],
+    /// [`StorageError::Engine`], [`StorageError::Io`].
     pub fn open(dir: &Path, settings: FjallStateSettings) -> Result<Self, StorageError> {
         let store_dir = StoreDir::lock(STORE, dir, ADVICE)?;
         if store_dir.is_created()? {
             preflight::check_state(&store_dir.dir)?;
-            tuning::renew(&store_dir.dir, STORE, settings.memtable_bytes);
+            tuning::renew(&store_dir.dir, settings.memtable_bytes);
         } else if store_dir.exists("keyspaces/1")? {
             return Err(StorageError::GuardDamaged {
                 path: store_dir.dir.join("version"),
@@ -91,7 +101,16 @@ impl FjallState {
             tuned: true,
         };
         let database = Database::open(store_dir, options)?;
-        Ok(Self { database, poisoned: AtomicBool::new(false), group_writer: Mutex::new(()) })
+        if let Some(results) = ResultKeyspace::open(&database)? {
+            database.results.get_or_init(|| results);
+        }
+        Ok(Self {
+            _collector: Collector::start(&database, settings.memtable_bytes)?,
+            database,
+            memtable_bytes: settings.memtable_bytes,
+            poisoned: AtomicBool::new(false),
+            group_writer: Mutex::new(()),
+        })
     }
 
     pub fn disk_bytes(&self) -> Result<u64, StorageError> {
@@ -107,6 +126,11 @@ impl FjallState {
         self.database.indeterminate(error)
     }
 
+    fn rows(&self) -> StoredRows<'_> {
+        let results = self.database.results.get().map(|results| &results.keyspace);
+        StoredRows { main: &self.database.keyspace, results, snapshot: None }
+    }
+
     /// Replaces the writes of long keys with writes of their groups.
     fn group_long_keys(&self, batch: Vec<StateWrite>) -> fjall::Result<Vec<StateWrite>> {
         let mut rows = Vec::with_capacity(batch.len());
@@ -118,7 +142,7 @@ impl FjallState {
             };
             let group = match groups.entry(head.into()) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(unread) => unread.insert(decode_group(self.database.keyspace.get(head)?)?),
+                Entry::Vacant(unread) => unread.insert(self.rows().group(head)?),
             };
             group.set(tail, value);
         }
@@ -128,12 +152,26 @@ impl FjallState {
     }
 
     /// Writes `batch`, whose keys must fit into fjall.
-    fn write_rows(&self, batch: Vec<StateWrite>) -> Result<(), StorageError> {
-        let Database { keyspace, db, compresses, reclaimer, .. } = &self.database;
-        reclaimer.advance(keyspace);
+    fn write_rows(&self, batch: Vec<StateWrite>) -> fjall::Result<()> {
+        let Database { keyspace: main, db, compresses, .. } = &self.database;
+        self.database.reclaim();
         let compresses = compresses.load(Ordering::Acquire);
+        let results = self.results_for(&batch)?;
+
         let mut rows = OwnedWriteBatch::with_capacity(db.clone(), batch.len());
+        let mut deleted_result_bytes = 0;
         for (key, value) in batch {
+            let keyspace = match results {
+                _ if !is_result(&key) => main,
+                Some(results) => &results.keyspace,
+                // The store has never had a result to delete.
+                None => continue,
+            };
+            if value.is_none() && is_result(&key) {
+                let stored_bytes = keyspace.size_of(&key)?;
+                deleted_result_bytes += stored_bytes.map_or(0, |bytes| u64::from(bytes) + key.len() as u64);
+            }
+
             let key = Bytes::from(key);
             match value {
                 Some(value) if compresses => rows.insert(keyspace, key, compress_row(&value).unwrap_or(value)),
@@ -141,15 +179,33 @@ impl FjallState {
                 None => rows.remove(keyspace, key),
             }
         }
-        rows.commit().and_then(|()| db.persist(PersistMode::Buffer)).map_err(|error| self.poison(error))
+
+        match results {
+            Some(results) => results.commit(rows, main, deleted_result_bytes)?,
+            None => rows.commit()?,
+        }
+        db.persist(PersistMode::Buffer)
+    }
+
+    /// Returns the second keyspace if `batch` changes it, and creates it for the first result.
+    fn results_for(&self, batch: &[StateWrite]) -> fjall::Result<Option<&ResultKeyspace>> {
+        let mut writes = batch.iter().filter(|(key, _)| is_result(key));
+        if let Some(results) = self.database.results.get() {
+            return Ok(writes.next().map(|_| results));
+        }
+        if writes.all(|(_, value)| value.is_none()) {
+            return Ok(None);
+        }
+        // Concurrent writers receive the same keyspace from fjall.
+        let created = ResultKeyspace::create(&self.database.db, self.memtable_bytes)?;
+        Ok(Some(self.database.results.get_or_init(|| created)))
     }
 }
 
 impl StateStore for FjallState {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.check_alive()?;
-        let value = read_value(key, |row| self.database.keyspace.get(row));
-        value.map_err(|error| self.database.read_error(error))
+        self.rows().get(key).map_err(|error| self.database.read_error(error))
     }
 
     fn scan(
@@ -159,38 +215,38 @@ impl StateStore for FjallState {
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
         self.check_alive()?;
-        if from >= to {
-            return Ok(());
-        }
-        let rows = self.database.keyspace.range::<&[u8], _>(row_range(from, to));
-        visit_rows(rows, from, to, ScanOrder::Ascending, visit).map_err(|error| self.database.read_error(error))
+        let range = ScanRange { from, to, order: ScanOrder::Ascending };
+        self.rows().scan(range, visit).map_err(|error| self.database.read_error(error))
     }
 
     fn snapshot(&self) -> Result<Box<dyn StateSnapshot>, StorageError> {
         self.check_alive()?;
-        let Database { keyspace, db, store_dir, .. } = &self.database;
-        let dir = store_dir.dir.clone();
-        Ok(Box::new(FjallSnapshot { snapshot: db.snapshot(), keyspace: keyspace.clone(), dir }))
+        let snapshot = self.database.db.snapshot();
+        // This must follow the snapshot, which may include the batch that has created the second keyspace.
+        let StoredRows { main, results, .. } = self.rows();
+        let dir = self.database.store_dir.dir.clone();
+        Ok(Box::new(FjallSnapshot { snapshot, main: main.clone(), results: results.cloned(), dir }))
     }
 
     fn write(&self, batch: Vec<StateWrite>) -> Result<(), StorageError> {
         self.check_alive()?;
         if batch.iter().all(|(key, _)| long_keys::split(key).is_none()) {
-            return self.write_rows(batch);
+            return self.write_rows(batch).map_err(|error| self.poison(error));
         }
         let _writer = self.group_writer.lock().unwrap_or_else(PoisonError::into_inner);
         let rows = self.group_long_keys(batch).map_err(|error| self.database.read_error(error))?;
-        self.write_rows(rows)
+        self.write_rows(rows).map_err(|error| self.poison(error))
     }
 
     fn sync(&self) -> Result<(), StorageError> {
         self.check_alive()?;
         self.database.db.persist(PersistMode::SyncAll).map_err(|error| self.poison(error))?;
+        // The results never flush early, because the collector frees their space.
         if tuning::is_flush_due(&self.database.keyspace) {
             self.database.keyspace.rotate_memtable().map_err(|error| self.poison(error))?;
         }
         // The last write may have ended a version, and the next one may be far off.
-        self.database.reclaimer.advance(&self.database.keyspace);
+        self.database.reclaim();
         Ok(())
     }
 
@@ -206,11 +262,16 @@ impl StateStore for FjallState {
 /// fjall retains overwritten rows until this is dropped.
 struct FjallSnapshot {
     snapshot: Snapshot,
-    keyspace: Keyspace,
+    main: Keyspace,
+    results: Option<Keyspace>,
     dir: PathBuf,
 }
 
 impl FjallSnapshot {
+    fn rows(&self) -> StoredRows<'_> {
+        StoredRows { main: &self.main, results: self.results.as_ref(), snapshot: Some(&self.snapshot) }
+    }
+
     fn read_error(&self, error: fjall::Error) -> StorageError {
         StorageError::Engine {
             store: STORE,
@@ -224,8 +285,7 @@ impl FjallSnapshot {
 
 impl StateSnapshot for FjallSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
-        let value = read_value(key, |row| self.snapshot.get(&self.keyspace, row));
-        value.map_err(|error| self.read_error(error))
+        self.rows().get(key).map_err(|error| self.read_error(error))
     }
 
     fn scan(
@@ -234,11 +294,8 @@ impl StateSnapshot for FjallSnapshot {
         to: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        if from >= to {
-            return Ok(());
-        }
-        let rows = self.snapshot.range::<&[u8], _>(&self.keyspace, row_range(from, to));
-        visit_rows(rows, from, to, ScanOrder::Ascending, visit).map_err(|error| self.read_error(error))
+        let range = ScanRange { from, to, order: ScanOrder::Ascending };
+        self.rows().scan(range, visit).map_err(|error| self.read_error(error))
     }
 
     fn scan_backward(
@@ -247,58 +304,7 @@ impl StateSnapshot for FjallSnapshot {
         to: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        if from >= to {
-            return Ok(());
-        }
-        let rows = self.snapshot.range::<&[u8], _>(&self.keyspace, row_range(from, to));
-        visit_rows(rows.rev(), from, to, ScanOrder::Descending, visit).map_err(|error| self.read_error(error))
+        let range = ScanRange { from, to, order: ScanOrder::Descending };
+        self.rows().scan(range, visit).map_err(|error| self.read_error(error))
     }
-}
-
-/// Returns the value of `key`. `read` looks up a fjall row.
-fn read_value(key: &[u8], read: impl FnOnce(&[u8]) -> fjall::Result<Option<Slice>>) -> fjall::Result<Option<Bytes>> {
-    match long_keys::split(key) {
-        Some((head, tail)) => Ok(decode_group(read(head)?)?.get(tail)),
-        None => read(key)?.map(plain_row).transpose(),
-    }
-}
-
-fn decode_group(row: Option<Slice>) -> fjall::Result<KeyGroup> {
-    match row {
-        Some(row) => Ok(KeyGroup::decode(plain_row(row)?)?),
-        None => Ok(KeyGroup::default()),
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ScanOrder {
-    Ascending,
-    Descending,
-}
-
-/// Visits the keys in `from..to`. `rows` yields the fjall rows of their [`row_range`] in `order`.
-fn visit_rows(
-    rows: impl Iterator<Item = Guard>,
-    from: &[u8],
-    to: &[u8],
-    order: ScanOrder,
-    visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
-) -> fjall::Result<()> {
-    for row in rows {
-        let (key, value) = row.into_inner()?;
-        let value = plain_row(value)?;
-        let flow = if long_keys::split(&key).is_none() {
-            visit(&key, &value)
-        } else {
-            let mut members = KeyGroup::decode(value)?.select(&key, from, to);
-            if order == ScanOrder::Descending {
-                members.reverse();
-            }
-            members.iter().try_for_each(|(key, value)| visit(key, value))
-        };
-        if flow.is_break() {
-            break;
-        }
-    }
-    Ok(())
 }

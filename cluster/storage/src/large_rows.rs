@@ -2,7 +2,7 @@
 //!
 //! With 100 KiB entries, this cuts the log's write amplification from 5 to 2 and doubles its throughput. Custom log
 //! segments would write less, but need another format and a separate sync. In return, a large row costs a second read,
-//! and a quarter of a file may be unused.
+//! and stale rows stay until their file is rewritten. In the state store, the collector bounds that waste.
 //!
 //! fjall fixes this option when it creates a keyspace, so older stores keep their layout until the node is replaced.
 
@@ -10,15 +10,27 @@ use fjall::{CompressionType, KeyspaceCreateOptions, KvSeparationOptions};
 
 /// Rows of at least this size go to blob files. Smaller ones are cheap to compact.
 const LARGE_ROW_BYTES: u32 = 4 << 10;
-/// Target size of a blob file. fjall deletes an unused file and rewrites one that is a quarter stale.
+/// Results of at least this size go to blob files. For other rows, it would mix too many lifetimes in each file.
+const LARGE_RESULT_BYTES: u32 = 512;
+/// A share of stale bytes that no file reaches.
+const NEVER_STALE: f32 = 2.0;
+/// Target size of a blob file. fjall deletes an unused file, and may rewrite one that is a quarter stale.
 const FILE_BYTES: u64 = 16 << 20;
 
 pub(crate) fn separation(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
-    let separation = KvSeparationOptions::default()
+    options.with_kv_separation(Some(blobs_from(LARGE_ROW_BYTES)))
+}
+
+/// fjall never rewrites the files of results, because the rest of a partly expired file usually expires next.
+pub(crate) fn separation_of_results(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
+    options.with_kv_separation(Some(blobs_from(LARGE_RESULT_BYTES).staleness_threshold(NEVER_STALE)))
+}
+
+fn blobs_from(row_bytes: u32) -> KvSeparationOptions {
+    KvSeparationOptions::default()
         .compression(CompressionType::None)
-        .separation_threshold(LARGE_ROW_BYTES)
-        .file_target_size(FILE_BYTES);
-    options.with_kv_separation(Some(separation))
+        .separation_threshold(row_bytes)
+        .file_target_size(FILE_BYTES)
 }
 
 #[cfg(test)]

@@ -8,8 +8,8 @@
 //!   documented behaviour for simulation and tests. One conformance suite runs over both.
 //! * [`DataDir`] makes sure that a directory belongs to this node, this cluster and one process.
 //!
-//! Nothing here reads a clock or draws a random number, and only the production stores have threads. Every call
-//! may block on the disk, so callers run it on threads of their own.
+//! Nothing here reads a clock or draws a random number, and only the production stores have threads, which may sleep.
+//! Every call may block on the disk, so callers run it on threads of their own.
 
 mod compression;
 mod error;
@@ -33,6 +33,7 @@ mod long_keys;
 mod manifest;
 mod preflight;
 mod reclaim;
+mod results;
 mod row;
 mod tuning;
 mod watermark;

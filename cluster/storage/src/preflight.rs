@@ -15,7 +15,7 @@
 //! detects it. A missing lowest journal looks like an evicted one, but reading the entries finds most resulting gaps.
 //! An entry that embeds a valid journal batch can make an interrupted write look like damage, so the open fails safely.
 //!
-//! Batches that the tables already hold are dropped from the newest journal. fjall keeps a journal until it reaches 64
+//! Batches that the tables of all keyspaces already hold are dropped from the newest journal. fjall keeps a journal until it reaches 64
 //! MB, and its recovery time grows with the number of rows. A store killed under load then opens in a fifth of the
 //! time.
 //!
@@ -31,6 +31,7 @@ use lsm_tree::AbstractTree as _;
 use crate::{
     StorageError, files, journal,
     manifest::{self, JournalManifest},
+    results,
 };
 
 /// A larger gap between consecutive sequence numbers indicates damage.
@@ -65,7 +66,23 @@ pub(crate) fn check_state(engine: &Path) -> Result<(), StorageError> {
     if ids.is_empty() {
         return Err(StorageError::JournalMissing { path: engine.to_path_buf(), reason: "no journal exists".into() });
     }
+    check_results(engine)?;
     check(engine, &ids, StoreKind::State)
+}
+
+/// Refuses a second keyspace that has tables but lacks other files. fjall would delete a keyspace without `current`,
+/// and would forget the blob files of one without `blobs`.
+fn check_results(engine: &Path) -> Result<(), StorageError> {
+    let folder = results::folder(engine).map_err(|error| StorageError::io("list", engine, error))?;
+    let Some(folder) = folder else { return Ok(()) };
+    let has_tables = fs::read_dir(folder.join("tables")).is_ok_and(|mut tables| tables.next().is_some());
+
+    for path in ["current", "blobs"].map(|name| folder.join(name)) {
+        if has_tables && !path.exists() {
+            return Err(StorageError::GuardDamaged { path, reason: "it is missing although there are results".into() });
+        }
+    }
+    Ok(())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -104,15 +121,22 @@ fn used_length(content: &[u8]) -> usize {
     content[..content.len() - empty * ZEROS.len()].iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1)
 }
 
-/// Returns the highest flushed sequence number. Recovery skips all batches up to it.
+/// Returns the sequence number up to which all keyspaces have flushed. Recovery skips all batches up to it.
 fn flushed_seqno(engine: &Path) -> Option<u64> {
-    let folder = engine.join("keyspaces/1");
+    let main = flushed_seqno_of(&engine.join("keyspaces/1"))?;
+    match results::folder(engine).ok()? {
+        Some(results) => Some(main.min(flushed_seqno_of(&results)?)),
+        None => Some(main),
+    }
+}
+
+fn flushed_seqno_of(folder: &Path) -> Option<u64> {
     if !folder.join("current").exists() {
         return None;
     }
     let separation = folder.join("blobs").exists().then(fjall::KvSeparationOptions::default);
     let (seqno, visible) = Default::default();
-    let opened = lsm_tree::Config::new(&folder, seqno, visible).with_kv_separation(separation).open();
+    let opened = lsm_tree::Config::new(folder, seqno, visible).with_kv_separation(separation).open();
     match opened {
         Ok(tree) => tree.get_highest_persisted_seqno(),
         Err(error) => {

@@ -1,4 +1,4 @@
-//! The options of the state store that differ from fjall's defaults. None of them changes the format.
+//! The options of the state store's keyspaces that differ from fjall's defaults. None of them changes the format.
 //!
 //! New tables span all keys, so each merge of them rewrites the whole first level, up to 256 MiB. The store therefore
 //! collects twice as many tables for one merge.
@@ -17,11 +17,13 @@
 use std::{path::Path, sync::Arc};
 
 use fjall::{
-    AbstractTree as _, AnyTree, Keyspace, KeyspaceCreateOptions, SeqNo,
+    AbstractTree as _, Keyspace, KeyspaceCreateOptions, SeqNo,
     compaction::Leveled,
     config::{BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PinningPolicy},
 };
 use lsm_tree::{Guard as _, SequenceNumberCounter};
+
+use crate::results;
 
 /// Gives 1 % false positives.
 const FILTER_BITS_PER_ROW: f32 = 10.0;
@@ -31,23 +33,30 @@ const FLUSHED_TABLES: u8 = 8;
 /// Target size of a merged table. Its product with [`FLUSHED_TABLES`] sets the sizes of all levels, and must not shrink:
 /// fjall may find no merge for an overfull level of larger tables, and then halts all writes.
 const TABLE_BYTES: u64 = 32 << 20;
+/// The same for the results. They change only at their ends, so a small first level saves most of its rewrites, and
+/// the merges below it touch few tables.
+pub(crate) const RESULT_TABLE_BYTES: u64 = 8 << 20;
 
 /// The smallest memtable that [`is_flush_due`] selects.
 const FLUSH_BYTES_MIN: u64 = 4 << 20;
 
-/// The options that [`tuned`] sets, by name and in fjall's encoding. A policy is the number of levels, then a value for
+/// The options that [`tuned`] sets for all keyspaces, by name and in fjall's encoding. A policy is the number of levels, then a value for
 /// each.
-const STORED: [(&str, &[u8]); 5] = [
+const STORED: [(&str, &[u8]); 4] = [
     ("filter_block_pinning_policy", &[1, 1]),
     ("filter_policy", &[1, 1, 0, 0, 0, 0x20, 0x41]),
     ("index_block_pinning_policy", &[1, 1]),
     ("leveled_l0_threshold", &[FLUSHED_TABLES]),
-    ("leveled_target_size", &TABLE_BYTES.to_le_bytes()),
 ];
 
-pub(crate) fn tuned(options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
+fn table_bytes_of(keyspace: &[u8]) -> u64 {
+    if keyspace == results::NAME.as_bytes() { RESULT_TABLE_BYTES } else { TABLE_BYTES }
+}
+
+pub(crate) fn tuned(keyspace: &str, options: KeyspaceCreateOptions) -> KeyspaceCreateOptions {
     let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_ROW));
-    let merges = Leveled::default().with_l0_threshold(FLUSHED_TABLES).with_table_target_size(TABLE_BYTES);
+    let table_bytes = table_bytes_of(keyspace.as_bytes());
+    let merges = Leveled::default().with_l0_threshold(FLUSHED_TABLES).with_table_target_size(table_bytes);
     options
         .compaction_strategy(Arc::new(merges))
         .filter_block_pinning_policy(PinningPolicy::all(true))
@@ -68,27 +77,30 @@ pub(crate) fn is_flush_due(keyspace: &Keyspace) -> bool {
 
 /// Rewrites the options of an older store, which must be closed. A failure only slows it down, so it is merely
 /// logged.
-pub(crate) fn renew(dir: &Path, keyspace: &str, memtable_bytes: u64) {
-    if let Err(error) = rewrite(dir, keyspace, memtable_bytes) {
+pub(crate) fn renew(dir: &Path, memtable_bytes: u64) {
+    if let Err(error) = rewrite(dir, memtable_bytes) {
         let path = dir.display();
         tracing::warn!(%path, %error, "the store keeps its old options: it gets slower as it grows");
     }
 }
 
 /// Atomically replaces the stored options that differ.
-fn rewrite(engine: &Path, keyspace: &str, memtable_bytes: u64) -> lsm_tree::Result<()> {
+fn rewrite(engine: &Path, memtable_bytes: u64) -> lsm_tree::Result<()> {
     let seqno = SequenceNumberCounter::default();
     let tree =
         lsm_tree::Config::new(engine.join("keyspaces/0"), seqno.clone(), SequenceNumberCounter::default()).open()?;
-    let Some(id) = keyspace_id(&tree, keyspace)? else {
-        return Ok(());
-    };
     let memtable_bytes = memtable_bytes.to_le_bytes();
     let mut outdated = Vec::new();
-    for (name, value) in STORED.into_iter().chain([("max_memtable_size", &memtable_bytes[..])]) {
-        let key = [b"c", &id[..], name.as_bytes()].concat();
-        if tree.get(&key, SeqNo::MAX)?.is_some_and(|stored| *stored != *value) {
-            outdated.push((key, value));
+    // Each of these rows maps the id of a keyspace to its name.
+    for row in tree.prefix("n", SeqNo::MAX, None) {
+        let (listing, keyspace) = row.into_inner()?;
+        let table_bytes = table_bytes_of(&keyspace).to_le_bytes();
+        let sizes = [("leveled_target_size", &table_bytes[..]), ("max_memtable_size", &memtable_bytes[..])];
+        for (name, value) in STORED.into_iter().chain(sizes) {
+            let key = [b"c", &listing[1..], name.as_bytes()].concat();
+            if tree.get(&key, SeqNo::MAX)?.is_some_and(|stored| *stored != *value) {
+                outdated.push((key, value.to_vec()));
+            }
         }
     }
     if outdated.is_empty() {
@@ -101,16 +113,6 @@ fn rewrite(engine: &Path, keyspace: &str, memtable_bytes: u64) -> lsm_tree::Resu
         table.write(key, value)?;
     }
     table.finish()
-}
-
-fn keyspace_id(tree: &AnyTree, keyspace: &str) -> lsm_tree::Result<Option<Vec<u8>>> {
-    for row in tree.prefix("n", SeqNo::MAX, None) {
-        let (key, name) = row.into_inner()?;
-        if *name == *keyspace.as_bytes() {
-            return Ok(Some(key[1..].to_vec()));
-        }
-    }
-    Ok(None)
 }
 
 #[cfg(test)]
@@ -138,7 +140,7 @@ mod tests {
     fn is_tuned(root: &Path) -> bool {
         let (_db, keyspace) = engine(root);
         let found = &keyspace.config;
-        let wanted = tuned(KeyspaceCreateOptions::default());
+        let wanted = tuned("state", KeyspaceCreateOptions::default());
         found.filter_block_pinning_policy == wanted.filter_block_pinning_policy
             && found.index_block_pinning_policy == wanted.index_block_pinning_policy
             && found.filter_policy == wanted.filter_policy
@@ -182,9 +184,24 @@ mod tests {
             state.sync().unwrap();
             drop(state);
             assert!(is_tuned(root.path()), "round {round}");
-            assert_eq!(option_rows(root.path()), before + STORED.len() + 1, "with the size of the memtable");
+            assert_eq!(option_rows(root.path()), before + STORED.len() + 2, "with both sizes");
             engine(root.path()).1.rotate_memtable_and_wait().unwrap();
         }
+    }
+
+    #[test]
+    fn keyspace_of_results_is_tuned_and_follows_the_settings() {
+        use abide_model::table::{Results, Table as _};
+
+        let root = tempfile::tempdir().unwrap();
+        open(root.path()).write(vec![([0, 0, Results::TAG].into(), Some("result".into()))]).unwrap();
+        let rows = option_rows(root.path());
+        drop(open(root.path()));
+        assert_eq!(option_rows(root.path()), rows);
+
+        let settings = FjallStateSettings { memtable_bytes: 1 << 20, ..FjallStateSettings::default() };
+        drop(FjallState::open(root.path(), settings).unwrap());
+        assert_eq!(option_rows(root.path()), rows + 2, "one for each keyspace");
     }
 
     #[test]
@@ -193,7 +210,7 @@ mod tests {
         engine(root.path()).1.insert([0], "a row").unwrap();
         let current = root.path().join("engine/keyspaces/0/current");
         let before = fs::read(&current).unwrap();
-        rewrite(&root.path().join("engine"), "state", 1 << 20).unwrap();
+        rewrite(&root.path().join("engine"), 1 << 20).unwrap();
         assert_ne!(fs::read(&current).unwrap(), before);
         fs::write(&current, before).unwrap();
 

@@ -13,7 +13,7 @@ use abide_storage::{
 };
 use bytes::Bytes;
 
-use crate::common::{batch, entry, open_log, open_state, order};
+use crate::common::{batch, entry, open_log, open_state, order, result_key};
 
 const MARKER: &str = "d41f-marker-77c0";
 const LARGE_BYTES: usize = 8 << 10;
@@ -119,6 +119,33 @@ fn state_compacted_under_writes_loses_only_deleted_rows() {
     let state = open_state(dir.path()).unwrap();
     assert_keeps_rows(&state);
     assert_eq!(state.get(b"count").unwrap().unwrap(), written.to_string());
+}
+
+#[test]
+fn results_compacted_lose_only_deleted_rows() {
+    let dir = tempfile::tempdir().unwrap();
+    let state = open_state(dir.path()).unwrap();
+    let kept = |row: u8| put(&result_key(0, row.into()), vec![row; LARGE_BYTES]);
+    let erased = [
+        put(&[&result_key(1, 0), MARKER.as_bytes()].concat(), "a key"),
+        put(&result_key(1, 1), MARKER),
+        put(&result_key(1, 2), MARKER.repeat(50)),
+    ];
+    state.write((0..KEPT_ROWS).map(kept).chain(erased.clone()).collect()).unwrap();
+    compact(state.compaction());
+    assert!(state.compaction().unwrap().space_needed() > (96 << 20) + 2 * u64::from(KEPT_ROWS) * LARGE_BYTES as u64);
+    state.write(erased.map(|(key, _)| (key, None)).into()).unwrap();
+    for kind in [".jnl", "keyspaces/2/tables", "keyspaces/2/blobs"] {
+        assert!(has_marker_in(dir.path(), kind), "{kind}");
+    }
+
+    compact(state.compaction());
+    assert_eq!(files_with_marker(dir.path()), Vec::<PathBuf>::new());
+    drop(state);
+    let state = open_state(dir.path()).unwrap();
+    for (key, value) in (0..KEPT_ROWS).map(kept) {
+        assert_eq!(state.get(&key).unwrap(), value);
+    }
 }
 
 #[test]

@@ -2,10 +2,12 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow, path::Path, sync::Arc};
 
+use abide_model::table::{Results, Table as _};
 use abide_model::view::{RawView, RowKey, Write, WriteOp};
 use abide_storage::{
     EntryKind, FjallLog, GENERATIONS, HardState, LogBatch, LogEntry, LogPosition, LogReset, LogStore, LogWrite, MemLog,
-    MemState, Overlay, Owner, StateStore, StateWrite, paged_rows,
+    MemState, Overlay, Owner, StateSnapshot, StateStore, StateWrite, StorageError, drop_rows, generations, load_rows,
+    paged_rows,
 };
 use bytes::Bytes;
 use proptest::{
@@ -314,6 +316,91 @@ fn states_conform() {
             Ok(())
         })
         .unwrap();
+}
+
+/// Returns keys and bounds in and around the results of several partitions. Some are too long for fjall.
+fn keys_around_results() -> Vec<Vec<u8>> {
+    let mut keys = vec![vec![0], vec![0, 1], vec![0xFF; 12]];
+    for prefix in [[0, 0], [0, 1], [4, 0], [0xFF, 0xFF]] {
+        for tag in [Results::TAG - 1, Results::TAG, Results::TAG + 1] {
+            let suffixes = [vec![], vec![1], vec![2; 70_000], vec![2; 70_001]];
+            keys.extend(suffixes.map(|suffix| [&prefix[..], &[tag], &suffix].concat()));
+        }
+    }
+    keys
+}
+
+type Visit<'a> = &'a mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
+
+/// Returns the first `limit` rows of `scan`. Each long key is replaced by its start and its length.
+fn first_rows(limit: usize, scan: impl FnOnce(Visit<'_>) -> Result<(), StorageError>) -> Vec<(Vec<u8>, usize, Bytes)> {
+    let mut rows = Vec::new();
+    let visit = &mut |key: &[u8], value: &Bytes| {
+        rows.push((key[..key.len().min(12)].to_vec(), key.len(), value.clone()));
+        if rows.len() == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    };
+    scan(visit).unwrap();
+    rows
+}
+
+fn compare_snapshots(model: &dyn StateSnapshot, real: &dyn StateSnapshot, from: &[u8], to: &[u8]) {
+    assert_eq!(model.get(from).unwrap(), real.get(from).unwrap());
+    for limit in [1, 3, usize::MAX] {
+        let [expected, found] = [model, real].map(|rows| first_rows(limit, |visit| rows.scan(from, to, visit)));
+        assert_eq!(expected, found);
+        let [expected, found] =
+            [model, real].map(|rows| first_rows(limit, |visit| rows.scan_backward(from, to, visit)));
+        assert_eq!(expected, found, "backward");
+    }
+}
+
+#[test]
+fn states_with_results_conform() {
+    let keys = keys_around_results();
+    let batch = vec((0..keys.len(), any::<Option<u8>>()), 0..6);
+    let ranges = vec((0..keys.len(), 0..keys.len()), 12);
+    let result = runner(24, 5).run(&(vec(batch, 1..16), ranges), |(batches, ranges)| {
+        let dir = tempfile::tempdir().unwrap();
+        let model = MemState::new();
+        let real = open_state(dir.path()).unwrap();
+        // The first snapshots are older than the second keyspace.
+        let mut snapshots = Vec::new();
+        for batch in batches {
+            let batch: Vec<StateWrite> = batch.iter().map(|&(at, new)| (keys[at][..].into(), new.map(value))).collect();
+            model.write(batch.clone()).unwrap();
+            real.write(batch).unwrap();
+            snapshots.push((model.snapshot().unwrap(), real.snapshot().unwrap()));
+        }
+
+        let mut ranges: Vec<(&[u8], &[u8])> =
+            ranges.iter().map(|&(from, to)| (&keys[from][..], &keys[to][..])).collect();
+        ranges.push((&[], &[0xFF; 13]));
+        for (model, real) in snapshots {
+            ranges.iter().for_each(|(from, to)| compare_snapshots(&*model, &*real, from, to));
+        }
+        drop(real);
+        let real = open_state(dir.path()).unwrap();
+        for (from, to) in ranges {
+            assert_eq!(model.get(from).unwrap(), real.get(from).unwrap());
+            let stores: [&dyn StateStore; 2] = [&model, &real];
+            let [expected, found] = stores.map(|rows| first_rows(usize::MAX, |visit| rows.scan(from, to, visit)));
+            assert_eq!(expected, found);
+        }
+        Ok(())
+    });
+    result.unwrap();
+}
+
+#[test]
+fn generation_dropped_loses_its_results_and_spares_the_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let state = open_state(dir.path()).unwrap();
+    let row = |tag: u8| (Bytes::from(vec![tag, 1]), value(7));
+    load_rows(&state, 1, 0, [Results::TAG - 1, Results::TAG, Results::TAG + 1].map(row)).unwrap();
+    load_rows(&state, 1, 1, [row(Results::TAG)]).unwrap();
+    assert_eq!(generations(&state).unwrap(), [(1, 0), (1, 1)]);
+    drop_rows(&state, 1, 0).unwrap();
+    assert_eq!(generations(&state).unwrap(), [(1, 1)]);
 }
 
 #[derive(Clone, Debug)]

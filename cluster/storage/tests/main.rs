@@ -7,5 +7,7 @@ mod compression;
 mod conformance;
 mod damage;
 mod data_dir;
+mod garbage;
 mod journals;
 mod long_keys;
+mod results;

@@ -15,6 +15,7 @@
 //! | `abide-project` | the projections of a node, and their connections to Postgres |
 //! | `abide-kafka` | one per subscription that the node reads, beside the threads of librdkafka |
 //! | `abide-reclaim` | frees the replaced files and memtables of a store; started on demand |
+//! | `abide-collect` | merges a keyspace of the state store once a third of it is garbage |
 //! | `abide-compact` | rewrites both stores while a compaction runs |
 //! | `abide-aside` | slow keys and handlers, and user code that checks a request; started on demand |
 //! | `abide-step` | one per running closure of `run_blocking` |

@@ -81,8 +81,11 @@ async fn assert_marker_is_everywhere(cluster: &Cluster, invocations: &[String]) 
     for node in 0..cluster.len() {
         let files = Texts::of_files(cluster.node(node));
         // The entry's marker is only in the key of a row, so the search sees the keys of tables too.
-        for place in ["key", "state", "entry", "result", "letter", "delayed", "journal", "workflow", "promise"] {
+        for place in ["key", "state", "entry", "letter", "delayed", "promise"] {
             files.assert_has(&format!("{MARKER}{place}"), "state/engine/keyspaces/1/tables");
+        }
+        for place in ["result", "journal", "workflow"] {
+            files.assert_has(&format!("{MARKER}{place}"), "state/engine/keyspaces/2/");
         }
         files.assert_has(&format!("{MARKER}large"), "state/engine/keyspaces/1/blobs");
         files.assert_has(&format!("{MARKER}large"), "file log/");

@@ -11,8 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use fjall::compaction::filter::{CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict};
 
-use super::{TABLES, writeback::Writeback};
+use super::{TABLES, blob_usage::KeySet, writeback::Writeback};
 use crate::compression::compress_row;
+use crate::results;
 
 thread_local! {
     static REQUEST: RefCell<MergeRequest> = RefCell::default();
@@ -20,11 +21,12 @@ thread_local! {
 
 /// The factory of the filters.
 pub(crate) struct Relocation {
-    tables: PathBuf,
+    engine: PathBuf,
+    is_for_results: bool,
 }
 
 /// The values that a merge replaces.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Default)]
 pub(super) enum RowRewrite {
     #[default]
     Nothing,
@@ -32,6 +34,8 @@ pub(super) enum RowRewrite {
     Blobs,
     /// Also compresses the large rows that are still plain.
     BlobsAndPlainRows,
+    /// Copies only the blobs of these keys.
+    BlobsOf(Arc<KeySet>),
 }
 
 #[derive(Clone, Default)]
@@ -46,8 +50,14 @@ struct RelocationFilter {
 }
 
 impl Relocation {
-    pub(crate) fn new(engine: &Path) -> Self {
-        Self { tables: engine.join("keyspaces/1").join(TABLES) }
+    pub(crate) fn new(engine: &Path, keyspace: &str) -> Self {
+        Self { engine: engine.to_path_buf(), is_for_results: keyspace == results::NAME }
+    }
+
+    /// Returns the folder of the tables. It does not exist yet when fjall creates this factory.
+    fn tables(&self) -> PathBuf {
+        let results = if self.is_for_results { results::folder(&self.engine).ok().flatten() } else { None };
+        results.unwrap_or_else(|| self.engine.join("keyspaces/1")).join(TABLES)
     }
 
     /// Runs a merge that fails once `stop` is set.
@@ -66,7 +76,7 @@ impl Factory for Relocation {
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
         let request = REQUEST.with_borrow(MergeRequest::clone);
-        Box::new(RelocationFilter { request, writeback: Writeback::new(self.tables.clone()) })
+        Box::new(RelocationFilter { request, writeback: Writeback::new(self.tables()) })
     }
 }
 
@@ -78,12 +88,17 @@ impl CompactionFilter for RelocationFilter {
             return Err(io::Error::from(io::ErrorKind::Interrupted).into());
         }
         self.writeback.advance(item.key().len())?;
-        if item.is_indirection() && *rewrite == RowRewrite::Nothing {
+        let keeps_blob = || match rewrite {
+            RowRewrite::Nothing => true,
+            RowRewrite::Blobs | RowRewrite::BlobsAndPlainRows => false,
+            RowRewrite::BlobsOf(keys) => !keys.contains(item.key()),
+        };
+        if item.is_indirection() && keeps_blob() {
             return Ok(Verdict::Keep);
         }
         let value = item.value()?;
         self.writeback.advance(value.len())?;
-        if *rewrite == RowRewrite::BlobsAndPlainRows
+        if matches!(rewrite, RowRewrite::BlobsAndPlainRows)
             && let Some(compressed) = compress_row(&value)
         {
             return Ok(Verdict::ReplaceValue(compressed.into()));

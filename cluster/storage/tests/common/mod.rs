@@ -1,13 +1,18 @@
 //! Helpers of the storage tests.
 #![allow(dead_code, reason = "each test binary uses some of them")]
 
+use std::time::{Duration, Instant};
 use std::{fs, path::Path};
 
+use abide_model::table::{Results, Table as _};
 use abide_storage::{
     EntryKind, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, HardState, LogBatch, LogEntry, LogWrite,
     StorageError,
 };
 use bytes::Bytes;
+
+/// The second keyspace of a state store.
+pub(crate) const RESULTS_FOLDER: &str = "engine/keyspaces/2";
 
 pub(crate) fn open_log(dir: &Path) -> Result<FjallLog, StorageError> {
     FjallLog::open(dir, FjallLogSettings { workers: 1, ..FjallLogSettings::default() })
@@ -15,6 +20,28 @@ pub(crate) fn open_log(dir: &Path) -> Result<FjallLog, StorageError> {
 
 pub(crate) fn open_state(dir: &Path) -> Result<FjallState, StorageError> {
     FjallState::open(dir, FjallStateSettings { workers: 1, cache_bytes: 1 << 20, ..FjallStateSettings::default() })
+}
+
+pub(crate) fn result_key(partition: u8, number: u32) -> Box<[u8]> {
+    [&[0, partition, Results::TAG][..], &number.to_be_bytes()].concat().into()
+}
+
+/// Polls `is_done`, and fails if fjall's threads never get there.
+pub(crate) fn wait_until(goal: &str, mut is_done: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !is_done() {
+        assert!(begun.elapsed() < Duration::from_secs(120), "timed out before {goal}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// Returns the size of all files below `folder`, which may disappear meanwhile.
+pub(crate) fn folder_bytes(folder: &Path) -> u64 {
+    let bytes_of = |file: fs::DirEntry| match file.metadata() {
+        Ok(found) if found.is_dir() => folder_bytes(&file.path()),
+        found => found.map_or(0, |found| found.len()),
+    };
+    fs::read_dir(folder).into_iter().flatten().flatten().map(bytes_of).sum()
 }
 
 pub(crate) fn entry(index: u64, term: u64, bytes: usize) -> LogEntry {

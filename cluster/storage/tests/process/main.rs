@@ -5,6 +5,7 @@
 mod common;
 mod full_disk;
 mod kill;
+mod kill_state;
 mod open_files;
 mod volume;
 
