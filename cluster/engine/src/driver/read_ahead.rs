@@ -1,7 +1,8 @@
 //! Reads rows on other threads before the driver needs them, so that a cold disk does not stall other keys.
 //!
 //! A reader only fills the caches. The driver then repeats the read, so no result can be outdated, and the rules do not
-//! depend on this module. It is idle while the store is warm, because the detour costs more than a read from memory.
+//! depend on this module. It is idle until reads wait for the disk for a fifth of the time, because the detour costs
+//! more than a read from memory.
 //!
 //! | input while the store is cold | result |
 //! |---|---|
@@ -17,13 +18,13 @@ mod readers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use abide_host::Job;
 use abide_model::id::{PartitionId, PartitionKey};
 use abide_model::table::{Objects, Table as _};
 use abide_storage::{EntryKind, LogEntry, Overlay};
 
+use super::due::TICK;
 use super::event::Event;
 use super::replicas::Replicas;
 use super::requests::{Query, key_of};
@@ -68,9 +69,14 @@ impl ReadAhead {
         self.waiting_events >= WAITING_EVENTS_SOFT_MAX
     }
 
-    /// Lets a store without reads become warm.
+    /// Lets a store with few slow reads become warm.
     pub(super) fn tick(&self) {
-        self.store.record_read(Duration::ZERO, 0);
+        self.store.record_time(TICK);
+    }
+
+    #[cfg(test)]
+    pub(super) fn store(&self) -> &DriverStore {
+        &self.store
     }
 
     /// Keeps `event` until its rows are read, or returns it if it need not wait.

@@ -5,7 +5,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use abide_model::table::{Objects, States, Table as _};
@@ -24,11 +24,15 @@ const TAG_OFFSET: usize = 2;
 pub(super) const SLOW_READ: Duration = Duration::from_micros(200);
 /// Time that a read from memory may take to verify and decompress each byte of its row.
 const NANOS_PER_BYTE: u64 = 2;
-/// The points that a slow read adds. A fast read or a tick removes one.
-const SLOW_READ_POINTS: u32 = 32;
-/// The points above which the store is cold. One or two slow reads may only have lost their processor.
-const WARM_POINTS_MAX: u32 = 2 * SLOW_READ_POINTS;
-const POINTS_MAX: u32 = 16 * SLOW_READ_POINTS;
+/// The store is cold while reads wait for more than one part in this many of the drivers' time. Below that, the readers'
+/// wake-ups and repeated lookups cost more than they save.
+const TIME_PER_TOLERATED_WAIT: u32 = 5;
+/// The longest wait that counts for one read. A single stall, as at the end of a merge, says little about the next read.
+const READ_WAIT_MAX: Duration = Duration::from_millis(20);
+/// The excess wait above which the store is cold.
+const WARM_EXCESS_MAX: Duration = Duration::from_millis(40);
+/// Limits the excess wait, so that the store is warm within a second of its last slow read.
+const EXCESS_MAX: Duration = Duration::from_millis(240);
 
 pub(super) struct DriverStore {
     store: Arc<dyn StateStore>,
@@ -36,7 +40,9 @@ pub(super) struct DriverStore {
     cached: Box<[Mutex<Option<CachedRow>>]>,
     /// The number of finished writes. Each outdates all cached rows.
     writes: AtomicU64,
-    points: AtomicU32,
+    /// Microseconds that reads have waited beyond the tolerated share of the time. The readers' waits count too, because
+    /// a driver would wait in their place.
+    excess_micros: AtomicU64,
 }
 
 struct CachedRow {
@@ -74,30 +80,41 @@ fn thread_sleeps() -> Option<u64> {
     None
 }
 
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
 impl DriverStore {
     pub(super) fn new(store: Arc<dyn StateStore>) -> Self {
         let cached = (0..CACHED_ROWS_MAX).map(|_| Mutex::default()).collect();
-        Self { store, cached, writes: AtomicU64::new(0), points: AtomicU32::new(0) }
+        Self { store, cached, writes: AtomicU64::new(0), excess_micros: AtomicU64::new(0) }
     }
 
-    /// Returns whether recent reads of objects have waited for the disk.
+    /// Returns whether recent reads of objects have waited for the disk for a large share of the time.
     #[inline]
     pub(super) fn is_cold(&self) -> bool {
-        self.points.load(Ordering::Relaxed) > WARM_POINTS_MAX
+        self.excess_micros.load(Ordering::Relaxed) > micros(WARM_EXCESS_MAX)
     }
 
     fn begin_read(&self) -> ReadStart {
         // The count costs a system call, so only the reads after a slow one take it.
-        let sleeps = if self.points.load(Ordering::Relaxed) > 0 { thread_sleeps() } else { None };
+        let sleeps = if self.excess_micros.load(Ordering::Relaxed) > 0 { thread_sleeps() } else { None };
         ReadStart { time: Instant::now(), sleeps }
     }
 
     pub(super) fn record_read(&self, elapsed: Duration, row_bytes: usize) {
         let waited = elapsed.saturating_sub(Duration::from_nanos(row_bytes as u64 * NANOS_PER_BYTE));
-        let update = |points: u32| {
-            if waited < SLOW_READ { points.checked_sub(1) } else { Some(POINTS_MAX.min(points + SLOW_READ_POINTS)) }
-        };
-        let _ = self.points.try_update(Ordering::Relaxed, Ordering::Relaxed, update);
+        if waited >= SLOW_READ {
+            let add = |excess: u64| Some(micros(EXCESS_MAX).min(excess + micros(waited.min(READ_WAIT_MAX))));
+            let _ = self.excess_micros.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        }
+    }
+
+    /// Records that `elapsed` has passed for one driver.
+    pub(super) fn record_time(&self, elapsed: Duration) {
+        let tolerated = micros(elapsed / TIME_PER_TOLERATED_WAIT);
+        let subtract = |excess: u64| (excess > 0).then(|| excess.saturating_sub(tolerated));
+        let _ = self.excess_micros.try_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
     }
 
     fn get_object(&self, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
@@ -167,14 +184,41 @@ mod tests {
     use abide_storage::MemState;
 
     use super::*;
+    use crate::driver::due::TICK;
+
+    /// Simulates `ticks` of each driver, with `slow_reads` of 1 ms among 1,000 reads per tick. Returns the number of
+    /// ticks in which the store was cold.
+    fn cold_ticks(store: &DriverStore, drivers: u32, ticks: usize, slow_reads: u32) -> usize {
+        let is_cold_in_tick = |_: &usize| {
+            for read in 0..1_000 {
+                store.record_read(Duration::from_micros(if read < slow_reads { 1_000 } else { 5 }), 0);
+            }
+            let is_cold = store.is_cold();
+            (0..drivers).for_each(|_| store.record_time(TICK));
+            is_cold
+        };
+        (0..ticks).filter(is_cold_in_tick).count()
+    }
 
     #[test]
-    fn store_is_cold_only_while_slow_reads_are_frequent() {
+    fn store_is_cold_only_while_waits_take_a_fifth_of_the_time() {
         let store = DriverStore::new(Arc::new(MemState::new()));
-        for (period, is_cold) in [(100, false), (10, true), (100, false)] {
-            (1..=1_000).for_each(|n| store.record_read(if n % period == 0 { SLOW_READ } else { Duration::ZERO }, 0));
-            assert_eq!(store.is_cold(), is_cold);
-        }
+        assert_eq!(cold_ticks(&store, 1, 200, 9), 0, "18 % of the time");
+        assert_eq!(cold_ticks(&store, 1, 200, 15), 194, "30 % of the time");
+        assert_eq!(cold_ticks(&store, 1, 200, 0), 19, "within a second of the last slow read");
+    }
+
+    #[test]
+    fn frequent_slow_reads_of_several_drivers_leave_the_store_warm() {
+        let store = DriverStore::new(Arc::new(MemState::new()));
+        assert_eq!(cold_ticks(&store, 4, 200, 36), 0);
+    }
+
+    #[test]
+    fn single_stall_leaves_the_store_warm() {
+        let store = DriverStore::new(Arc::new(MemState::new()));
+        store.record_read(Duration::from_secs(1), 0);
+        assert!(!store.is_cold());
     }
 
     #[cfg(target_os = "linux")]

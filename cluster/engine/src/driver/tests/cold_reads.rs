@@ -114,7 +114,10 @@ impl SlowNode {
         for key in 0..8 {
             self.finish(self.call(&key.to_string(), "grow", 1));
         }
-        self.driver.inputs.read_ahead.enable();
+        let read_ahead = &mut self.driver.inputs.read_ahead;
+        // These few reads take too small a share of the time.
+        (0..2_000).for_each(|_| read_ahead.store().record_read(SLOW_READ, 0));
+        read_ahead.enable();
     }
 
     fn call(&self, key: &str, handler: &str, bytes: usize) -> ResultReceiver {
