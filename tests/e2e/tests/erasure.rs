@@ -81,10 +81,10 @@ async fn assert_marker_is_everywhere(cluster: &Cluster, invocations: &[String]) 
     for node in 0..cluster.len() {
         let files = Texts::of_files(cluster.node(node));
         // The entry's marker is only in the key of a row, so the search sees the keys of tables too.
-        for place in ["key", "state", "entry", "letter", "delayed", "promise"] {
+        for place in ["key", "state", "entry", "letter", "delayed", "workflow", "promise"] {
             files.assert_has(&format!("{MARKER}{place}"), "state/engine/keyspaces/1/tables");
         }
-        for place in ["result", "journal", "workflow"] {
+        for place in ["result", "journal"] {
             files.assert_has(&format!("{MARKER}{place}"), "state/engine/keyspaces/2/");
         }
         files.assert_has(&format!("{MARKER}large"), "state/engine/keyspaces/1/blobs");
