@@ -49,7 +49,9 @@ fn unknown_settings(page: &Page, settings: &BTreeSet<String>) -> Vec<String> {
                 named.push(variable.to_lowercase().replace("__", "."));
             } else if let Some((section, key)) = word.split_once('.') {
                 let is_call = snippet.contains(&format!("{word}("));
-                if is_section(section) && !is_call && !FILE_EXTENSIONS.contains(&key) {
+                // Google's roles and permissions, such as `storage.objects.get`.
+                let is_google_name = word.starts_with("storage.object");
+                if is_section(section) && !is_call && !is_google_name && !FILE_EXTENSIONS.contains(&key) {
                     named.push(word.to_owned());
                 }
             }
