@@ -7,7 +7,7 @@ async fn journals_of_both_forms_are_listed_and_masked() {
     let program = Program::new(BANK);
     let process = program.start();
     let admin = &process.admin;
-    for length in [1, 20_000] {
+    for length in [1, 20_000, 50_000] {
         let send = process.ingress.json("/Meter/m/reject/send", "n".repeat(length)).header("cookie", "s3cret");
         let id = send.expect().await.invocation();
         let sizes = format!("SELECT status, journal_size, journal_commands_size FROM sys_invocation WHERE id = '{id}'");
@@ -21,6 +21,6 @@ async fn journals_of_both_forms_are_listed_and_masked() {
             assert!(!shown.contains("s3cret"), "{shown:.500}");
         }
     }
-    until_rows(admin, "SELECT count(*) FROM sys_journal", json!([[8]])).await;
+    until_rows(admin, "SELECT count(*) FROM sys_journal", json!([[12]])).await;
     process.stop();
 }
