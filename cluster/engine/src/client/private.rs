@@ -4,11 +4,11 @@
 //! |---|---|---|
 //! | typed, of a trusted client | reachable | reachable |
 //! | typed, of a client that acts as a caller | refused | reachable |
-//! | untyped, with a name from the URL of the program's route | refused | refused |
+//! | untyped, with a name from a path parameter or the query of the program's route | refused | refused |
 //! | untyped otherwise | reachable | reachable |
 //!
 //! The last row is how released programs call their private handlers. Such a name may still come from a request's
-//! body, which the node cannot see, so it warns once.
+//! body, or from a path that the program splits itself. The node cannot tell it from a fixed name, so it warns once.
 
 use std::sync::Once;
 

@@ -112,7 +112,8 @@ impl Client {
     /// Builds an untyped request, for a service that is not known at compile time.
     ///
     /// Inside a node's process it reaches private handlers, so do not let users choose the names. The request fails
-    /// with code 400 if a route of the node's router takes such a name from its URL.
+    /// with code 400 if a route of the node's router passes such a name from a path parameter or the query. The node
+    /// does not recognise names that arrive in any other way, or in a task that the route has spawned.
     pub fn call_raw(
         &self,
         service: &str,
