@@ -216,6 +216,9 @@ fn preview(
         let taken = chosen.taken(matched);
         let less = if taken < matched { format!("; --limit selects {taken}") } else { String::new() };
         context.output.note(&format!("{} {verb} `{filter}`{less}.", invocations(matched)));
+        if order.verb == InvocationOrder::Restart {
+            context.output.note("Cancelled invocations are skipped, unless the filter has ids or `error=cancel`.");
+        }
         if matched > 0 {
             // Show only invocations that the order applies to, as the dry run counts them.
             let applies = |status: &Status| (*status == Status::Completed) == order.verb.is_for_completed();

@@ -204,6 +204,7 @@ fn preview_of_a_restart_omits_the_invocations_that_it_skips() {
         let fake = FakeServer::start(&[("POST /internal", 200, &matched), ("GET /invocations?", 200, SAMPLE)]);
         let ran = fake.run(&["inv", "restart", "--status", "failed", "--dry-run"]);
         assert_eq!((ran.code, ran.err.contains("inv_1a")), (0, is_shown), "{ran:?}");
+        assert!(ran.err.contains("Cancelled invocations are skipped"), "{ran:?}");
     }
 }
 

@@ -83,6 +83,9 @@ async fn question(visit: &Visit, draft: &Draft) -> Result<Panel, ApiError> {
     };
     let body = html! {
         p { (effect) " Later matches are not affected." }
+        @if order == InvocationOrder::Restart && picked.is_empty() {
+            p { "Cancelled invocations are skipped, unless the filter asks for them." }
+        }
         @if matched > ids.len() {
             p { (text::number(matched as u64)) " match, but one order takes at most " (text::number(SELECTED_MAX as u64)) ". Repeat it for the rest." }
         }
