@@ -23,6 +23,18 @@ impl Payment {
     }
 }
 
+#[object]
+struct Kitchen {
+    orders: Vec<String>,
+}
+
+#[handlers]
+impl Kitchen {
+    fn prepare(&mut self, _cx: &mut Turn, order: String) {
+        self.orders.push(order);
+    }
+}
+
 // ANCHOR: verdict
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 enum Verdict {
@@ -57,6 +69,8 @@ async fn charge_and_wait(cx: &Flow) -> Result<Verdict, Terminal> {
         return Ok(early);
     }
     cx.object::<Payment>(cx.key()).charge().await?;
+    // The kitchen learns of the order only now, so it never serves one whose charge fails.
+    cx.object::<Kitchen>("main").prepare(cx.key().to_owned()).send();
     cx.timeout(HOUR, cx.promise("verdict")).await.unwrap_or(Ok(Verdict::Late))
 }
 
@@ -75,16 +89,17 @@ async fn propose(cx: &Flow, verdict: Verdict) -> Result<Verdict, Terminal> {
 }
 // ANCHOR_END: verdict
 
-#[abide::test(bind(Order, Payment))]
+#[abide::test(bind(Order, Payment, Kitchen))]
 async fn order_withdrawn_before_it_arrives_is_never_charged(world: World) {
     let order = world.client().workflow::<Order>("a");
     assert_eq!(order.decide(Verdict::Withdrawn).await.unwrap(), Verdict::Withdrawn);
     assert_eq!(order.run().await.unwrap(), Verdict::Withdrawn);
     world.settle().await;
     assert_eq!(world.state::<Payment>("a").charges, 0);
+    assert!(world.state::<Kitchen>("main").orders.is_empty());
 }
 
-#[abide::test(bind(Order, Payment))]
+#[abide::test(bind(Order, Payment, Kitchen))]
 async fn order_with_several_verdicts_follows_the_first(world: World) {
     let cases = [
         ("served", HOUR / 2, [Verdict::Served, Verdict::Withdrawn], Verdict::Served),
@@ -103,7 +118,7 @@ async fn order_with_several_verdicts_follows_the_first(world: World) {
     }
 }
 
-#[abide::test(bind(Order, Payment), cancel_at_every_await)]
+#[abide::test(bind(Order, Payment, Kitchen), cancel_at_every_await)]
 async fn order_cancelled_at_any_point_is_paid_only_if_served(world: World) {
     let order = world.client().workflow::<Order>("a");
     order.run().send().await.unwrap();
