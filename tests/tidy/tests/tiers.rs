@@ -7,7 +7,7 @@ use crate::repository::{read, texts};
 use crate::targets::{source_files, targets};
 
 /// The measurements, sweeps and child programs that run in no tier, and the short day, which the second tier runs alone.
-const IGNORED: [&str; 17] = [
+const IGNORED: [&str; 18] = [
     "bugs_in_all_cells_are_contained",
     "child_opens_volume",
     "child_uploads",
@@ -25,6 +25,7 @@ const IGNORED: [&str; 17] = [
     "stalls_on_large_data_are_detected",
     "throughput",
     "values_of_32_mib_on_three_nodes_pass",
+    "writes_until_killed",
 ];
 
 /// Only these programs have tests in the second tier.
