@@ -23,6 +23,8 @@ use crate::{BadCursor, Budget, Filter, invocation, key_after, visit, waits};
 
 /// Maximum invocations per query, because finding the reason for each wait takes further reads.
 const FOUND_MAX: usize = 100;
+/// Maximum results that one step of a list reads. Each lies at a random place of the disk, and the driver waits for it.
+pub(crate) const RESULTS_PER_STEP_MAX: usize = 128;
 
 /// The position after which the next page begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,8 +88,8 @@ impl ScanPlan {
         Self { filter, now, partition_key, by_id: false }
     }
 
-    /// Reads in id order for every filter. A caller that changes invocations while it pages, for example by
-    /// rescheduling them, then sees each only once.
+    /// Reads unfinished invocations in id order for every filter. A caller that changes them while it pages, for
+    /// example by rescheduling them, then sees each only once.
     #[must_use]
     pub fn by_id(self) -> Self {
         Self { by_id: true, ..self }
@@ -135,7 +137,8 @@ impl ScanPlan {
         let statuses = &self.filter.statuses;
         let service = self.filter.value("service");
         let handler = self.filter.value("handler");
-        let in_order = !self.by_id && self.partition_key.is_none() && self.filter.ids.is_empty();
+        let spans_all_ids = self.partition_key.is_none() && self.filter.ids.is_empty();
+        let in_order = spans_all_ids && !self.by_id;
         if in_order && listed && self.filter.value("result") == Some("failure") {
             // Only completed invocations have a result.
             let ended = self.wants(|status| status == Status::Completed);
@@ -154,7 +157,8 @@ impl ScanPlan {
         } else if self.wants(|status| status != Status::Completed) {
             ranges.extend(self.bounds::<Invocations>());
         }
-        if by_status && listed && self.filter.excludes_successes() {
+        // A failure never moves in the index, so a plan by id can use it too.
+        if spans_all_ids && listed && self.filter.excludes_successes() {
             ranges.push(Group::listed(StatusKind::Failed, service, handler).into());
         } else if self.wants(|status| status == Status::Completed) {
             ranges.extend(self.bounds::<Completions>());
@@ -381,15 +385,17 @@ fn walk(
     budget: &mut Budget,
 ) -> Result<Option<ListCursor>, ReadError> {
     let mut journal_budget = Budget::default();
+    let mut results = 0;
     for range in remaining(plan.ranges(is_listed(view)?), place) {
         let last = range.scan_matches(view, budget, |id, invocation| {
+            results += usize::from(invocation.status == Status::Completed);
             if plan.filter.matches(id, &invocation, plan.now) {
                 let is_skipped = plan.filter.skips_cancelled && has_failed_after_cancel(view, id, &mut journal_budget)?;
                 if !is_skipped {
                     found.push((id, invocation));
                 }
             }
-            let has_room = found.len() < limit && journal_budget.remains();
+            let has_room = found.len() < limit && results < RESULTS_PER_STEP_MAX && journal_budget.remains();
             Ok(if has_room { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
         })?;
         if let Some(last) = last {

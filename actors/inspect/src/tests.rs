@@ -558,3 +558,31 @@ fn lists_return_each_result_of_both_forms_once() {
     let plan = ScanPlan::new(Filter::default(), Millis(1));
     assert!(documents(&stored, &plan, &[id(1)]).unwrap()[0].is_some());
 }
+
+#[test]
+fn order_by_filter_reads_few_results_in_each_step() {
+    let mut stored = MemoryView::default();
+    for number in 1..=1_000 {
+        let outcome = if number == 700 {
+            Outcome::failure(Failure::new(500, "no"))
+        } else {
+            Outcome::success(Default::default())
+        };
+        let row = CompletionRow { outcome: Some(outcome), expires_at: 9, ..CompletionRow::default() };
+        stored.put_ordered_result(id(number), &row);
+    }
+    let stored = listed(stored);
+    let first_step = |filter| {
+        let plan = ScanPlan::new(Filter::parse(filter).unwrap(), Millis(1)).by_id();
+        ids(&stored, &plan, &ListCursor::Start, usize::MAX).unwrap()
+    };
+
+    let without_index = first_step("service=Other");
+    assert_eq!(without_index.rows, crate::list::RESULTS_PER_STEP_MAX);
+    assert!(without_index.next.is_some());
+
+    for filter in ["status=failed", "result=failure"] {
+        let failures = first_step(filter);
+        assert_eq!((failures.found, failures.rows, failures.next), (vec![id(700)], 1, None), "{filter}");
+    }
+}

@@ -248,7 +248,7 @@ impl Inspection {
         Ok(page)
     }
 
-    /// Like [`Self::list`], but returns only the ids, in order.
+    /// Like [`Self::list`], but returns only the ids, in an order that changes to the invocations do not affect.
     #[boxed]
     pub async fn ids(
         &self,
