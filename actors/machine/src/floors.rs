@@ -63,6 +63,14 @@ impl Floors {
         Millis(self.of(T::TAG).map_or(0, |floor| *floor))
     }
 
+    /// Returns the scan bounds for all rows of `T`.
+    pub(crate) fn all<T: Table>(self) -> (RowKey, RowKey) {
+        let mut from = KeyWriter::new(T::TAG);
+        from.u64(self.get::<T>().0);
+        let (_, to) = T::whole();
+        (from.finish(), to)
+    }
+
     /// Returns the scan bounds for all rows of `T` that are due at `now`.
     pub(crate) fn due<T: Table>(self, now: Millis) -> (RowKey, RowKey) {
         let end = now.plus(1);

@@ -41,7 +41,7 @@ pub(crate) fn set(txn: &mut Txn<'_>, key: ExpiryKey) {
 /// Returns the time of the first entry.
 pub(crate) fn first_due(txn: &Txn<'_>) -> Result<Option<Millis>, ReadError> {
     let mut times = Vec::new();
-    for (from, to) in [Expiries::whole(), Results::whole()] {
+    for (from, to) in [txn.floors.all::<Expiries>(), txn.floors.all::<Results>()] {
         visit_entries(txn, &from, &to, |key, _| {
             times.push(key.due);
             false

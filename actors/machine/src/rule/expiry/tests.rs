@@ -289,3 +289,19 @@ fn expiry_after_many_others_skips_their_tombstones() {
     }
     assert!(rows.rows.0.is_empty() && visited < 10, "{visited} rows");
 }
+
+#[test]
+fn new_leader_skips_the_tombstones_of_expired_results() {
+    let mut world = expiring_at((6000..6100).chain([9000]));
+    let mut rows = CountingView::new(world.rows.clone());
+    for time in [6100, 6101] {
+        world.at(time);
+        let expiry = world.machine.apply(&rows, Command::new(fire())).unwrap();
+        rows.write(expiry.writes);
+    }
+    rows.take_visited();
+
+    let start = world.machine.apply(&rows, Command::new(lead(2))).unwrap();
+    assert!(start.effects.contains(&timer_set(9000)));
+    assert!(rows.take_visited() < 10);
+}
