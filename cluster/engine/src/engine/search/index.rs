@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use abide_inspect::{Filter, ListCursor, ScanPlan, Selection, Selector, SortedQuery, SummaryIndex};
 use abide_model::id::PartitionId;
+use abide_model::view::RawView;
 use abide_partition::{ChangedRows, FeedRequest};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -133,7 +134,10 @@ impl IndexTask {
         self.feed(FeedRequest::Start).await?;
         while let Some(after) = place {
             let _permit = search.indexes.steps.acquire().await.ok()?;
-            let step = search.rows(self.partition, &plan, after, STEP_ROWS).await?;
+            // Only the local replica has the results whose pointers the earlier steps have skipped.
+            let plan = plan.clone();
+            let read = move |view: &dyn RawView| abide_inspect::rows(view, &plan, &after, STEP_ROWS);
+            let step = search.reader.read_local(self.partition, read).await.ok()?;
             // The changes are collected after the rows, so the last change of a row is at least as new as the row.
             self.update(step.found.into_iter().map(|(key, row)| (key, Some(row))).collect()).await?;
             place = step.next;
