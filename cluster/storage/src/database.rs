@@ -19,7 +19,7 @@ const JOURNAL_BYTES_MIN: u64 = 64 << 20;
 ///
 /// fjall's first worker never compacts, so a flush never waits. That worker puts requests to compact back into the
 /// queue in a busy loop until another one is free. With two workers, it would occupy a processor for the length of
-/// every compaction.
+/// every compaction. It still does during a merge of all tables, which blocks every other worker.
 pub(crate) const WORKERS: usize = 3;
 
 /// File descriptors that the log store caches for its tables. It reads them rarely.

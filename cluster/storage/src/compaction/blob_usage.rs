@@ -10,7 +10,7 @@ use lsm_tree::blob_tree::FragmentationMap;
 use prost::encoding::decode_varint;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Live bytes per stale byte up to which a file is rewritten.
+/// Live bytes per stale byte up to which a file is rewritten. fjall has the same limit.
 const LIVE_PER_STALE_MAX: u64 = 3;
 /// Rows at which the selection of files ends. Each takes 8 bytes of memory during the merge.
 const MOVED_ROWS_SOFT_MAX: usize = 2_000_000;
@@ -27,6 +27,10 @@ impl StaleFile {
     fn live_permille(&self) -> u64 {
         self.live_bytes * 1_000 / (self.live_bytes + self.stale_bytes).max(1)
     }
+
+    fn is_sparse(&self) -> bool {
+        self.live_rows > 0 && self.live_bytes <= LIVE_PER_STALE_MAX * self.stale_bytes
+    }
 }
 
 /// The blob files that one merge should empty.
@@ -35,6 +39,8 @@ pub(super) struct SparseFiles {
     ids: BTreeSet<u64>,
     /// Bytes that the merge must copy.
     pub(super) live_bytes: u64,
+    /// The live bytes in the oldest quarter of all sparse files. A merge of the main keyspace copies those too.
+    pub(super) oldest_live_bytes: u64,
     /// Whether any other file has no live row at all.
     pub(super) has_unused: bool,
 }
@@ -43,15 +49,17 @@ impl SparseFiles {
     /// Selects the emptiest files, until they have `live_bytes_max`.
     pub(super) fn find(keyspace: &Keyspace, live_bytes_max: u64) -> fjall::Result<Self> {
         let mut files: Vec<(u64, StaleFile)> = stale_files(keyspace)?.into_iter().collect();
-        files.sort_by_key(|(_, file)| file.live_permille());
+        let by_age: Vec<StaleFile> = files.iter().map(|(_, file)| *file).filter(StaleFile::is_sparse).collect();
+        let oldest_live_bytes = by_age[..by_age.len() / 4].iter().map(|file| file.live_bytes).sum();
 
-        let mut sparse = Self::default();
+        files.sort_by_key(|(_, file)| file.live_permille());
+        let mut sparse = Self { oldest_live_bytes, ..Self::default() };
         let mut rows = 0;
         for (id, file) in files {
             let is_full = sparse.live_bytes >= live_bytes_max || rows >= MOVED_ROWS_SOFT_MAX;
             if file.live_rows == 0 {
                 sparse.has_unused = true;
-            } else if !is_full && file.live_bytes <= LIVE_PER_STALE_MAX * file.stale_bytes {
+            } else if !is_full && file.is_sparse() {
                 sparse.ids.insert(id);
                 sparse.live_bytes += file.live_bytes;
                 rows += file.live_rows;

@@ -155,7 +155,8 @@ impl CollectorWorker {
             return Ok(());
         }
 
-        let merged_bytes = usage.tables + sparse.live_bytes;
+        let copied_by_fjall = if target.results.is_none() { sparse.oldest_live_bytes } else { 0 };
+        let merged_bytes = usage.tables + sparse.live_bytes + copied_by_fjall;
         if !self.has_space_for(merged_bytes)? {
             return self.pause(FULL_DISK_PAUSE);
         }

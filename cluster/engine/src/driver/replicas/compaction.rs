@@ -62,7 +62,7 @@ pub(crate) enum RewriteError {
     Evidence(PathBuf),
     #[error("the compaction needs {} MiB of free disk space, but {} MiB are free", .needed >> 20, .free >> 20)]
     Space { needed: u64, free: u64 },
-    #[error("a snapshot or a query still reads the old files; repeat the request when it has ended")]
+    #[error("a snapshot or a query still reads the old files; repeat the request later, or after a restart")]
     Readers,
     #[error("the store does not flush its writes; check the disk")]
     Flush,
