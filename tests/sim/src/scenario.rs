@@ -414,7 +414,7 @@ impl Scenario {
             Canary::PartialSnapshot => Self { activities: &[Pay], tail_bytes: 0, join_gap_ms: 2_000, ..cluster },
             Canary::RepeatMessages => Self { activities: &[Pay], transfer: ALWAYS, ..cluster },
             Canary::SilentCuts => {
-                Self { activities: &[Pay], think_ms: 100, transfer: ALWAYS, backs_up: true, ..cluster }
+                Self { activities: &[Pay], think_ms: 100, storm_ms: 6_000, transfer: ALWAYS, backs_up: true, ..cluster }
             }
             Canary::RestoreEarly | Canary::RestoreLate | Canary::LoseErasures => {
                 Self { node_count: 1, storm_ms: 6_000, kill: 0, skew_ms: 0, ..Self::draw_mixed(seed) }

@@ -114,8 +114,14 @@ fn confirm_stale_reads(frame: &mut FrameContents) {
     }
 }
 
+/// A follower also learns of a cut by applying its entry, so only heartbeats announce commits.
 fn hide_cuts(frame: &mut FrameContents) {
     frame.cut = 0;
+    for (_, message) in &mut frame.messages {
+        if message.kind() == Kind::Append {
+            message.commit = 0;
+        }
+    }
     for (_, command) in &mut frame.commands {
         match &mut command.body {
             Some(Body::Deliver(delivery)) => delivery.cut = 0,
