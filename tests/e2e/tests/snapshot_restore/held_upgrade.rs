@@ -1,5 +1,6 @@
-//! An upgrade from the real `ce7490c0` with a held feature level, a rollback and a second upgrade, all under load.
+//! An upgrade from real releases with a held feature level, a rollback and a second upgrade, all under load.
 
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -16,7 +17,8 @@ use crate::app;
 use crate::ordinary_day::{level, until_level};
 
 const HOLD: &str = "ABIDE_UPGRADE__HOLD_LEVEL";
-const RELEASED_LEVEL: u32 = 14;
+/// The commits with a held level, and their levels.
+const RELEASES: [(&str, u32); 2] = [("ce7490c0", 14), ("be1b82d6", 15)];
 const CLIENTS: u64 = 4;
 /// The rounds that the load completes before the test goes on.
 const ROUNDS_PER_WAIT: i64 = 20;
@@ -31,30 +33,44 @@ struct Version {
 struct Progress {
     rounds: AtomicI64,
     is_closed: AtomicBool,
+    /// The deposits to the account `retried`. Each has its number as its key, and returned that number.
+    retried: AtomicI64,
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released programs: see folders/README.md"]
 async fn single_node_with_held_level_goes_back_and_forward() {
-    go_back_and_forward(1).await;
+    with_each_release(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released programs: see folders/README.md"]
 async fn cluster_with_held_level_goes_back_and_forward() {
-    go_back_and_forward(3).await;
+    with_each_release(3).await;
 }
 
-async fn go_back_and_forward(nodes: usize) {
+async fn with_each_release(nodes: usize) {
     let programs = std::env::var("E2E_RELEASED").expect("E2E_RELEASED is set");
-    let released = Version { bank: format!("{programs}/ce7490c0/bank"), command: format!("{programs}/ce7490c0/abide") };
+    let mut tested = 0;
+    for (commit, released_level) in RELEASES {
+        let folder = format!("{programs}/{commit}");
+        let released = Version { bank: format!("{folder}/bank"), command: format!("{folder}/abide") };
+        if Path::new(&released.command).exists() {
+            go_back_and_forward(&released, released_level, nodes).await;
+            tested += 1;
+        }
+    }
+    assert!(tested > 0, "{programs} has the command of none of {RELEASES:?}");
+}
+
+async fn go_back_and_forward(released: &Version, released_level: u32, nodes: usize) {
     let current = Version { bank: app("bank").to_owned(), command: ABIDE.to_owned() };
     let store = tempfile::tempdir().unwrap();
     let place = store.path().display().to_string();
     let plan = Plan::new(&released.bank).env("ABIDE_SNAPSHOT__TO", &place).env("ABIDE_SNAPSHOT__KEY", "plain");
-    let mut cluster = plan.env(HOLD, RELEASED_LEVEL.to_string()).start(nodes).await;
+    let mut cluster = plan.env(HOLD, released_level.to_string()).start(nodes).await;
     let (ingress, admin) = (cluster.node(0).ingress.clone(), cluster.node(0).admin.clone());
-    until_level(&cluster, RELEASED_LEVEL).await;
+    until_level(&cluster, released_level).await;
     Cli::at(ABIDE, &admin, &ingress).ok("cluster config set snapshot_window 1d");
     until_restorable(&admin).await;
     open_accounts(&ingress).await;
@@ -65,12 +81,12 @@ async fn go_back_and_forward(nodes: usize) {
     }
 
     let mut moments = vec![mark_phase(&cluster, &progress).await];
-    for version in [&current, &released, &current] {
+    for version in [&current, released, &current] {
         roll(&mut cluster, &progress, |cluster, node| cluster.set_exe(node, &version.bank)).await;
         moments.push(mark_phase(&cluster, &progress).await);
-        assert_eq!(level(&cluster, 0).await, RELEASED_LEVEL);
+        assert_eq!(level(&cluster, 0).await, released_level);
     }
-    check_restores(&released, &place, &moments).await;
+    check_restores(released, &place, &moments).await;
 
     roll(&mut cluster, &progress, |cluster, node| cluster.remove_env(node, HOLD)).await;
     until_level(&cluster, abide_model::codec::features()).await;
@@ -126,7 +142,19 @@ async fn roll(cluster: &mut Cluster, progress: &Progress, change: impl Fn(&mut C
         change(cluster, node);
         cluster.restart(node);
         cluster.wait_healthy().await;
+        retry_all_deposits(cluster, progress).await;
         until_advanced(progress).await;
+    }
+}
+
+/// Makes one more deposit, and checks on every node that a retry of each gets its first result.
+async fn retry_all_deposits(cluster: &Cluster, progress: &Progress) {
+    let deposits = progress.retried.fetch_add(1, Ordering::Relaxed) + 1;
+    for door in cluster.doors() {
+        for number in 1..=deposits {
+            let deposit = door.json("/Account/retried/deposit", 1).key(&number.to_string());
+            assert_eq!(deposit.ok::<i64>().await, number);
+        }
     }
 }
 
@@ -142,6 +170,7 @@ async fn until_advanced(progress: &Progress) {
 /// Adds 1 to the account `phase`, and returns a restorable moment after that.
 async fn mark_phase(cluster: &Cluster, progress: &Progress) -> Millis {
     cluster.node(0).ingress.json("/Account/phase/deposit", 1).ok::<i64>().await;
+    retry_all_deposits(cluster, progress).await;
     until_advanced(progress).await;
     let marked = moment().await;
     until_restorable(&cluster.node(0).admin).await;
