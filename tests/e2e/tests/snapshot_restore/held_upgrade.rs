@@ -152,7 +152,7 @@ async fn retry_all_deposits(cluster: &Cluster, progress: &Progress) {
     let deposits = progress.retried.fetch_add(1, Ordering::Relaxed) + 1;
     for door in cluster.doors() {
         for number in 1..=deposits {
-            let deposit = door.json("/Account/retried/deposit", 1).key(&number.to_string());
+            let deposit = door.json("/Account/retried/deposit", 1).key(number.to_string());
             assert_eq!(deposit.ok::<i64>().await, number);
         }
     }
