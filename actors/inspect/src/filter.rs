@@ -219,6 +219,12 @@ impl Filter {
         self.finish == Some(Finish::Failure) || self.value("result") == Some("failure")
     }
 
+    /// Returns whether every match has ended with a failure.
+    #[must_use]
+    pub fn selects_only_failures(&self) -> bool {
+        self.excludes_successes() && self.statuses.iter().all(|status| *status == Status::Completed)
+    }
+
     /// Returns whether an invocation matches at time `now`.
     pub(crate) fn matches(&self, id: InvocationId, it: &Invocation, now: Millis) -> bool {
         let last = it.last_failure.as_ref().map(|failure| failure.message.as_str());

@@ -88,8 +88,8 @@ impl ScanPlan {
         Self { filter, now, partition_key, by_id: false }
     }
 
-    /// Reads unfinished invocations in id order for every filter. A caller that changes them while it pages, for
-    /// example by rescheduling them, then sees each only once.
+    /// Reads in id order for every filter. A caller that changes invocations while it pages, for example by
+    /// rescheduling them, then sees each only once.
     #[must_use]
     pub fn by_id(self) -> Self {
         Self { by_id: true, ..self }
@@ -137,8 +137,7 @@ impl ScanPlan {
         let statuses = &self.filter.statuses;
         let service = self.filter.value("service");
         let handler = self.filter.value("handler");
-        let spans_all_ids = self.partition_key.is_none() && self.filter.ids.is_empty();
-        let in_order = spans_all_ids && !self.by_id;
+        let in_order = !self.by_id && self.partition_key.is_none() && self.filter.ids.is_empty();
         if in_order && listed && self.filter.value("result") == Some("failure") {
             // Only completed invocations have a result.
             let ended = self.wants(|status| status == Status::Completed);
@@ -157,8 +156,7 @@ impl ScanPlan {
         } else if self.wants(|status| status != Status::Completed) {
             ranges.extend(self.bounds::<Invocations>());
         }
-        // A failure never moves in the index, so a plan by id can use it too.
-        if spans_all_ids && listed && self.filter.excludes_successes() {
+        if by_status && listed && self.filter.excludes_successes() {
             ranges.push(Group::listed(StatusKind::Failed, service, handler).into());
         } else if self.wants(|status| status == Status::Completed) {
             ranges.extend(self.bounds::<Completions>());

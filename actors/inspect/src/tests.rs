@@ -560,7 +560,7 @@ fn lists_return_each_result_of_both_forms_once() {
 }
 
 #[test]
-fn order_by_filter_reads_few_results_in_each_step() {
+fn list_of_ids_reads_few_results_in_each_step() {
     let mut stored = MemoryView::default();
     for number in 1..=1_000 {
         let outcome = if number == 700 {
@@ -573,7 +573,7 @@ fn order_by_filter_reads_few_results_in_each_step() {
     }
     let stored = listed(stored);
     let first_step = |filter| {
-        let plan = ScanPlan::new(Filter::parse(filter).unwrap(), Millis(1)).by_id();
+        let plan = ScanPlan::new(Filter::parse(filter).unwrap(), Millis(1));
         ids(&stored, &plan, &ListCursor::Start, usize::MAX).unwrap()
     };
 
@@ -584,5 +584,6 @@ fn order_by_filter_reads_few_results_in_each_step() {
     for filter in ["status=failed", "result=failure"] {
         let failures = first_step(filter);
         assert_eq!((failures.found, failures.rows, failures.next), (vec![id(700)], 1, None), "{filter}");
+        assert!(Filter::parse(filter).unwrap().selects_only_failures(), "{filter}");
     }
 }

@@ -137,29 +137,36 @@ async fn dry_run(
     limit: usize,
     mut after: Option<Cursor>,
 ) -> Result<BatchDone, AdminError> {
-    let mut matched = 0;
-    let mut first = Vec::new();
+    // The index saves a read of every result. A real order cannot page through it, because a restart that fails again
+    // would appear ahead of its cursor.
+    let uses_index = after.is_none() && filter.selects_only_failures();
+    let mut matches = Vec::new();
     let mut seen = HashSet::new();
     loop {
-        let mut page = engine.inspection().ids(filter.clone(), COUNT_STEP, after).await?;
+        let page = if uses_index {
+            engine.inspection().indexed_ids(filter.clone(), COUNT_STEP, after).await?
+        } else {
+            engine.inspection().ids(filter.clone(), COUNT_STEP, after).await?
+        };
         // An invocation whose status changes during the scan can be on two pages.
-        page.items.retain(|id| seen.insert(*id));
-        matched += page.items.len();
-        let room = limit - first.len();
-        first.extend(page.items.iter().take(room).map(ToString::to_string));
+        matches.extend(page.items.into_iter().filter(|id| seen.insert(*id)));
         after = page.next;
-        if after.is_none() || matched >= COUNT_MAX {
-            let more = Some(matched > first.len());
-            let invocation_ids = Some(first);
-            return Ok(BatchDone {
-                matched: Some(matched),
-                dry_run: Some(true),
-                more,
-                invocation_ids,
-                ..BatchDone::default()
-            });
+        if after.is_none() || matches.len() >= COUNT_MAX {
+            break;
         }
     }
+
+    if uses_index {
+        // A real order takes the lowest ids.
+        matches.sort_unstable();
+    }
+    Ok(BatchDone {
+        matched: Some(matches.len()),
+        dry_run: Some(true),
+        more: Some(matches.len() > limit),
+        invocation_ids: Some(matches.iter().take(limit).map(ToString::to_string).collect()),
+        ..BatchDone::default()
+    })
 }
 
 /// Sends the order to each invocation. Returns the successes, and the failures with their reasons.

@@ -248,7 +248,7 @@ impl Inspection {
         Ok(page)
     }
 
-    /// Like [`Self::list`], but returns only the ids, in an order that changes to the invocations do not affect.
+    /// Like [`Self::list`], but returns only the ids, in order.
     #[boxed]
     pub async fn ids(
         &self,
@@ -258,6 +258,17 @@ impl Inspection {
     ) -> Result<Page<InvocationId, Cursor>, EngineError> {
         self.pages(ScanPlan::new(self.deployments.resolve(filter), clock::now()).by_id(), limit, after, inspect::ids)
             .await
+    }
+
+    /// Like [`Self::ids`], but in the order of an index. Later pages include the invocations that match meanwhile.
+    #[boxed]
+    pub async fn indexed_ids(
+        &self,
+        filter: Filter,
+        limit: usize,
+        after: Option<Cursor>,
+    ) -> Result<Page<InvocationId, Cursor>, EngineError> {
+        self.pages(ScanPlan::new(self.deployments.resolve(filter), clock::now()), limit, after, inspect::ids).await
     }
 
     /// Scans the partitions until a page is full.

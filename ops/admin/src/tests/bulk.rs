@@ -201,3 +201,19 @@ async fn waiting_flows_are_found_signalled_and_killed() {
     assert_eq!((killed["succeeded"].as_array().unwrap().len(), &killed["failed"]), (9, &json!([])));
     api.listed("handler=wait status=running,suspended", 0).await;
 }
+
+#[tokio::test]
+async fn pages_of_failures_follow_the_order_of_the_dry_run() {
+    let api = TestApi::new(Headless::with(fixtures::payments()));
+    let mut failed = Vec::new();
+    for number in 0..12 {
+        failed.push(failed_payment(&api, &format!("declined{number}"), false).await);
+    }
+    failed.sort_by_key(|id| id.parse::<abide_model::id::InvocationId>().unwrap());
+
+    let dry_run = batch(&api, "purge", json!({ "filter": "status=failed", "limit": 5, "dry_run": true })).await;
+    assert_eq!((&dry_run["matched"], &dry_run["invocation_ids"]), (&json!(12), &json!(failed[..5])));
+    batch(&api, "purge", json!({ "filter": "status=failed", "limit": 5 })).await;
+    let rest = batch(&api, "purge", json!({ "filter": "status=failed", "dry_run": true })).await;
+    assert_eq!(rest["invocation_ids"], json!(failed[5..]));
+}
