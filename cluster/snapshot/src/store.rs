@@ -167,8 +167,9 @@ pub async fn probe_conditions(store: &dyn ObjectStore, key: &str) -> Result<(), 
         Ok(_) => return Err(ignored("that an object is missing")),
         Err(error) => return Err(error),
     }
-    // This false tag has the form of an MD5 sum for S3, and is a valid generation for Google.
-    let other = Tag("\"00000000000000000000000000000001\"".into());
+    // This false tag has the form of an MD5 sum for S3, and is a valid generation for Google. It is large,
+    // because some stores count their writes.
+    let other = Tag("\"00000000000001234567890123456789\"".into());
     match store.put_if_match(key, Bytes::from_static(b"probe again"), &other).await {
         Err(StoreError::PreconditionFailed { .. }) => Ok(()),
         Ok(_) => Err(ignored("that an object is unchanged")),

@@ -113,7 +113,7 @@ async fn cluster_that_loses_all_disks_after_a_failover_returns_to_any_moment() {
 async fn last_cut_too_slow_beside_a_complete_log_loses_nothing() {
     let s3 = TestS3::start();
     let program = logging_vault(&s3.location("slow")).env("ABIDE_SNAPSHOT__RESTORE", "if-empty");
-    let program = program.env("ABIDE_SNAPSHOT__STOP_TIMEOUT", "10s");
+    let program = program.env("ABIDE_SNAPSHOT__STOP_TIMEOUT", "10s").env("RUST_LOG", "info");
     let process = program.start();
     until_restorable(&process.admin).await;
     until_metric(&process, "abide_snapshot_interval_seconds", |seconds| seconds >= 3_600.0).await;
