@@ -322,4 +322,5 @@ fn key_file_invalid_names_the_cause_but_not_the_key() {
     check(TestKey::with([0x80; 32]).file(), "not UTF-8");
     check(BackupKeyFile::new(TempDir::new().unwrap().path()), "not a regular file");
     check(BackupKeyFile::new(DIGITS), "looks like a key");
+    check(BackupKeyFile::new(format!("{}==", "Zx/+".repeat(21))), "looks like a key");
 }

@@ -65,9 +65,19 @@ impl FromStr for Location {
             }
             Some((scheme, _)) => Err(refuse(format!("`{}` is unknown", scheme.escape_debug()))),
             None if text.is_empty() => Err(refuse("it is empty".into())),
+            // Such a folder may exist, because earlier releases created it.
+            None if is_misspelt_bucket(place) && !Path::new(text).exists() => {
+                Err(refuse("a bucket begins with `s3://`, `gs://` or `az://`; for a folder, put `./` first".into()))
+            }
             None => Ok(Self::Folder(text.into())),
         }
     }
+}
+
+fn is_misspelt_bucket(place: &str) -> bool {
+    let place = place.to_ascii_lowercase();
+    let rest = ["s3", "gs", "az"].into_iter().find_map(|scheme| place.strip_prefix(scheme));
+    rest.is_some_and(|rest| rest.starts_with(':') || rest.starts_with("//"))
 }
 
 /// Masks the credentials in a URL.
@@ -197,6 +207,17 @@ mod tests {
     fn bucket_without_feature_is_refused() {
         let error = "s3://bucket".parse::<Location>().unwrap_err().to_string();
         assert!(error.contains("add the feature `s3`"), "{error}");
+    }
+
+    #[test]
+    fn misspelt_bucket_is_no_folder() {
+        for text in ["az:/backups?sig=hunter2", "az//backups", "S3:bucket", "gs:/bucket/abide"] {
+            let error = text.parse::<Location>().unwrap_err().to_string();
+            assert!(error.contains("a bucket begins with") && !error.contains("hunter2"), "{text}: {error}");
+        }
+        for text in ["./az:/backups", "s3", "s3/backups", "azure"] {
+            assert_eq!(text.parse::<Location>().unwrap(), Location::Folder(text.into()));
+        }
     }
 
     #[test]

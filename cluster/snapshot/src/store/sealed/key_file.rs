@@ -67,7 +67,9 @@ impl BackupKeyFile {
     fn check_path(&self) -> Result<(), BackupKeyError> {
         let path = self.0.to_string_lossy();
         let has_key = path.split(|letter: char| !letter.is_ascii_hexdigit()).any(|run| run.len() > KEY_DIGITS / 2);
-        if has_key && !self.0.exists() { Err(BackupKeyError::KeyAsPath) } else { Ok(()) }
+        // Azure's keys are Base64, and users confuse them with this one.
+        let is_base64 = path.len() > KEY_DIGITS / 2 && path.ends_with('=');
+        if (has_key || is_base64) && !self.0.exists() { Err(BackupKeyError::KeyAsPath) } else { Ok(()) }
     }
 
     /// Returns at least one key. Errors never quote the file.
