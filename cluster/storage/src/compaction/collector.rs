@@ -7,6 +7,8 @@
 //! Once a third of a keyspace is garbage, the collector therefore merges all its tables. That merge also copies the
 //! live rows out of the emptiest blob files. Each freed byte thus costs only a few written ones.
 //!
+//! The main keyspace counts as garbage only what a merge has found, so its last changes stay until further writes.
+//!
 //! fjall's own merges wait meanwhile, and it slows down the writers after 20 flushes without a merge. The collector
 //! therefore waits for a time with few writes, unless two thirds of the keyspace are garbage.
 
