@@ -111,7 +111,9 @@ fn objects_at_rest_keep_no_files_of_overwritten_ones() {
             }
         }
         batch.commit().unwrap();
+        // The large batch starts its own flush. If that included the next batch, no stale row would reach a file.
         objects.rotate_memtable_and_wait().unwrap();
+        wait_until("the batch is flushed", || objects.sealed_memtable_count() == 0);
     }
     wait_until("the stale rows are known", || {
         objects.major_compact().unwrap();
