@@ -23,25 +23,24 @@ use abide_model::limits::{COMMAND_BYTES_MAX, FAILURE_MESSAGE_BYTES_MAX, RESULT_B
 use abide_model::protocol::{Failure, SignalResult};
 use prost::Message as _;
 
-/// Returns the command as it may enter a log entry of `version`, and its encoded length in bytes.
+/// Shrinks the command, if necessary, so that it may enter a log entry of `version`. Returns its encoded length in bytes.
 ///
 /// # Errors
 /// A failure with code 413 when no part of the command may enter the log.
 #[inline]
-pub fn fit(command: Command, version: u8) -> Result<(Command, usize), Failure> {
+pub fn fit(command: &mut Command, version: u8) -> Result<usize, Failure> {
     // Delivered messages were in the sender's log, so every node accepts their size even if this one has not seen the
     // upgrade yet.
     let is_delivery = matches!(command.body, Some(Body::Deliver(_)));
     let max = if is_delivery { COMMAND_BYTES_MAX } else { SizeLimits::of(version).command };
     let bytes = command.encoded_len();
-    if bytes <= max { Ok((command, bytes)) } else { shrink(command, bytes, max) }
+    if bytes <= max { Ok(bytes) } else { shrink(command, bytes, max) }
 }
 
 #[cold]
-fn shrink(command: Command, bytes: usize, max: usize) -> Result<(Command, usize), Failure> {
+fn shrink(command: &mut Command, bytes: usize, max: usize) -> Result<usize, Failure> {
     let failure = too_large(bytes, max);
-    let Command { request, body } = command;
-    let body = match body {
+    let body = match command.body.take() {
         Some(Body::Turn(turn)) => Body::Turn(without_effects(turn, failure.clone())),
         Some(Body::Append(append)) => Body::AttemptFailed(failed(append, failure.clone())),
         Some(Body::AttemptFailed(attempt)) => {
@@ -50,9 +49,9 @@ fn shrink(command: Command, bytes: usize, max: usize) -> Result<(Command, usize)
         Some(Body::Deliver(deliver)) => Body::Deliver(with_failures(deliver, &failure)),
         _ => return Err(failure),
     };
-    let command = Command { request, body: Some(body) };
+    command.body = Some(body);
     let bytes = command.encoded_len();
-    if bytes <= max { Ok((command, bytes)) } else { Err(failure) }
+    if bytes <= max { Ok(bytes) } else { Err(failure) }
 }
 
 /// Returns `failure`, shortened if a row with both it and `input` would be too large to send to another node. The
@@ -114,8 +113,8 @@ mod tests {
     }
 
     fn fitted(body: Body) -> Result<Body, u32> {
-        let command = Command { request: 7, body: Some(body) };
-        let (command, bytes) = fit(command, abide_model::codec::newest()).map_err(|failure| failure.code)?;
+        let mut command = Command { request: 7, body: Some(body) };
+        let bytes = fit(&mut command, abide_model::codec::newest()).map_err(|failure| failure.code)?;
         assert_eq!((command.request, bytes), (7, command.encoded_len()));
         Ok(command.body.unwrap())
     }

@@ -291,10 +291,13 @@ impl PartitionKey {
     /// `0xFF` (service protocol §0.2, observed on the wire).
     #[must_use]
     pub fn of(text: &str) -> Self {
-        let mut bytes = Vec::with_capacity(text.len() + 1);
-        bytes.extend_from_slice(text.as_bytes());
-        bytes.push(0xFF);
-        Self(xxh3_64(&bytes))
+        // Nearly all keys fit, which saves an allocation for each call.
+        let mut short = [0xFF; 64];
+        if text.len() < short.len() {
+            short[..text.len()].copy_from_slice(text.as_bytes());
+            return Self(xxh3_64(&short[..=text.len()]));
+        }
+        Self(xxh3_64(&[text.as_bytes(), &[0xFF]].concat()))
     }
 }
 
@@ -611,6 +614,14 @@ pub(crate) fn sha_128(text: &str) -> u128 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn partition_key_of_any_length_hashes_the_text_and_one_byte() {
+        for length in 0..130 {
+            let text = "k".repeat(length);
+            assert_eq!(PartitionKey::of(&text).0, xxh3_64(&[text.as_bytes(), b"\xFF"].concat()), "{length}");
+        }
+    }
 
     #[test]
     fn millis_in_a_schema_is_an_inline_integer() {

@@ -31,8 +31,8 @@ use crate::request::{EngineError, InvokeRequest, permission};
 #[derive(Clone)]
 pub struct LocalTransport {
     engine: Engine,
-    /// The caller that this client acts as. Without one, it is trusted.
-    pub(crate) caller: Option<Identity>,
+    /// The caller that this client acts as. Without one, it is trusted. Each typed request clones the transport.
+    pub(crate) caller: Option<Arc<Identity>>,
     /// The handlers that the program's code names in the requests.
     pub(crate) typed: TypedHandlers,
 }
@@ -71,7 +71,7 @@ impl LocalTransport {
     }
 
     fn query_caller(&self) -> QueryCaller {
-        self.caller.clone().map_or(QueryCaller::Trusted, |identity| QueryCaller::Outside(Some(identity)))
+        self.caller.as_deref().map_or(QueryCaller::Trusted, |identity| QueryCaller::Outside(Some(identity.clone())))
     }
 
     /// Yields the results of a watch. `prepare` runs whenever the reader asks for the next one.
@@ -244,11 +244,11 @@ impl Transport for LocalTransport {
     }
 
     fn identity_hash(&self) -> Option<u64> {
-        self.caller.as_ref().map(permission::identity_hash)
+        self.caller.as_deref().map(permission::identity_hash)
     }
 
     fn acting_as(&self, name: &str, claims: &[&str]) -> Result<Arc<dyn Transport>, TransportError> {
-        let caller = Some(permission::vouched_identity(name, claims));
+        let caller = Some(Arc::new(permission::vouched_identity(name, claims)));
         Ok(Arc::new(Self { caller, ..Self::new(self.engine.clone()) }))
     }
 

@@ -368,7 +368,7 @@ impl World {
     }
 
     fn client_of(&self, caller: Option<Identity>) -> Client {
-        Client::new(Arc::new(WorldTransport::new(&self.inner.shared, caller)))
+        Client::new(Arc::new(WorldTransport::new(&self.inner.shared, caller.map(Arc::new))))
     }
 
     /// Advances virtual time by `span` and runs all work that becomes due, in order. The resolution is 1 ms.

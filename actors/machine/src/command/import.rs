@@ -195,7 +195,7 @@ fn is_known(txn: &Txn<'_>, id: InvocationId) -> Result<bool, ReadError> {
 fn validate(txn: &Txn<'_>, invoke: &Invoke) -> Result<(InvocationId, Target), Answer> {
     let (id, target) = accept::validate(invoke, txn.sizes()).map_err(Answer::Refused)?;
     let is_flow = target.form() == Form::Flow && target.part.is_none() && !invoke.is_timer;
-    if is_flow { Ok((id, target)) } else { Err(refusal::invalid("an imported call must be a flow")) }
+    if is_flow { Ok((id, target.clone())) } else { Err(refusal::invalid("an imported call must be a flow")) }
 }
 
 fn link(txn: &mut Txn<'_>, id: InvocationId, row: ImportLinkRow, kind: LinkKind) {

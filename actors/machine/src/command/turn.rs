@@ -102,9 +102,9 @@ fn direct(txn: &mut Txn<'_>, request: u64, id: InvocationId, invoke: Invoke, tur
     // state.
     let ran_in_order = state.as_ref().is_none_or(|state| state.is_idle() && turn.base == Some(state.version()));
     if !(is_due_turn && ran_in_order)
-        || erasure::is_active(txn, &target)
-        || away::is_away(txn, &target)?
-        || is_outdated_read(txn, &target, &turn)?
+        || erasure::is_active(txn, target)
+        || away::is_away(txn, target)?
+        || is_outdated_read(txn, target, &turn)?
     {
         // Before the Enqueued effect, so that the host does not run it on the invalid state.
         reject(txn, object, &turn);
@@ -119,13 +119,13 @@ fn direct(txn: &mut Txn<'_>, request: u64, id: InvocationId, invoke: Invoke, tur
     txn.emit(Effect::Accepted { request, invocation: id, known: false, execute_at: None });
     if let Some(failure) = state_excess(txn, object.as_ref().zip(state.as_ref()), &turn)? {
         reject(txn, object, &turn);
-        return complete::complete_at_once(txn, id, invoke, target, Outcome::failure(failure));
+        return complete::complete_at_once(txn, id, invoke, Outcome::failure(failure));
     }
     record::commit(txn, id, object.as_ref().zip(state), &turn, invoke.state_ttl_ms, caller::of(txn, &invoke))?;
     if let Some(removed) = turn.removal {
-        removal::carry_out(txn, id, &target, *removed)?;
+        removal::carry_out(txn, id, target, *removed)?;
     }
-    complete::complete_at_once(txn, id, invoke, target, turn.outcome.unwrap_or_default())
+    complete::complete_at_once(txn, id, invoke, turn.outcome.unwrap_or_default())
 }
 
 /// Returns whether a shared turn read a state that has changed since. Its stored result could hold erased data.

@@ -76,7 +76,7 @@ fn accept_with(
     when_full: WhenFull,
 ) -> Result<(), ReadError> {
     let (id, target) = match validate(&invoke, txn.sizes()) {
-        Ok(valid) => valid,
+        Ok((id, target)) => (id, target.clone()),
         Err(failure) => return refuse(txn, request, &invoke, failure),
     };
     if answer_if_known(txn, request, id, &invoke)? {
@@ -188,10 +188,13 @@ pub(crate) fn queue_or_start(
 }
 
 /// Returns the id and target of a well-formed invocation.
-pub(crate) fn validate(invoke: &Invoke, sizes: &limits::SizeLimits) -> Result<(InvocationId, Target), Failure> {
+pub(crate) fn validate<'i>(
+    invoke: &'i Invoke,
+    sizes: &limits::SizeLimits,
+) -> Result<(InvocationId, &'i Target), Failure> {
     let invalid = |what: &str| Failure::new(u32::from(INVALID_REQUEST.0), what);
     let id = invoke.id().ok_or_else(|| invalid("the invocation id is malformed"))?;
-    let target = invoke.target.clone().ok_or_else(|| invalid("the invocation has no target"))?;
+    let target = invoke.target.as_ref().ok_or_else(|| invalid("the invocation has no target"))?;
     let names_fit = [&target.service, &target.handler].iter().all(|name| name.len() <= limits::NAME_BYTES_MAX);
     if !names_fit || target.key.as_ref().is_some_and(|key| key.len() > sizes.key) {
         return Err(invalid("a name or key of the target is longer than allowed"));
@@ -203,15 +206,15 @@ pub(crate) fn validate(invoke: &Invoke, sizes: &limits::SizeLimits) -> Result<(I
         return Err(invalid("the input is longer than allowed"));
     }
     if let Some(link) = &target.part {
-        part::validate(invoke, &target, link)?;
+        part::validate(invoke, target, link)?;
     }
     if target.form() == Form::Edit {
-        if edit::object(&target).is_none() {
+        if edit::object(target).is_none() {
             return Err(invalid("the edit names nothing that has a state"));
         }
         edit::read(&invoke.input, sizes).map_err(|error| invalid(&error))?;
     } else if target.workflow || target.access() == Access::Workflow {
-        validate_workflow(id, &target).map_err(invalid)?;
+        validate_workflow(id, target).map_err(invalid)?;
     }
     Ok((id, target))
 }

@@ -169,11 +169,11 @@ pub(crate) fn complete_at_once(
     txn: &mut Txn<'_>,
     id: InvocationId,
     invoke: Invoke,
-    target: Target,
     mut outcome: Outcome,
 ) -> Result<(), ReadError> {
+    let target = invoke.target.as_ref().expect("the request was validated");
     if let Some(owner) = &mut outcome.owner {
-        super::life::bind(txn, id, Some(&target), owner)?;
+        super::life::bind(txn, id, Some(target), owner)?;
     }
     let mut row = InvocationRow::accepted(&invoke, txn.now());
     if row.retention_ms > 0 || row.journal_retention_ms > 0 {
@@ -196,11 +196,12 @@ pub(crate) fn complete_at_once(
     } else {
         RetainedJournal::default()
     };
-    retain(txn, id, &target, &row, &outcome, journal, None);
+    retain(txn, id, target, &row, &outcome, journal, None);
     if let Some(sink) = &invoke.sink {
         notify::respond(txn, id, sink, Some(outcome.clone()))?;
     }
     let origin = Box::new(Origin { input: Some(invoke.input), headers: invoke.headers, ..Origin::of(&row, txn.now()) });
+    let target = invoke.target.unwrap_or_default();
     txn.emit(Effect::Completed { invocation: id, target, outcome, expires_at: None, origin });
     Ok(())
 }

@@ -29,7 +29,7 @@ fn larger_limits_apply_from_format_9() {
     for (version, accepted) in [(LEVEL_8, false), (LEVEL_9, true)] {
         let mut world = world(version);
         let large = Invoke { input: vec![0; BODY_BYTES_MAX].into(), ..invoke(1, plain_flow()) };
-        assert_eq!(size::fit(Command::new(invoked(large.clone())), version).is_ok(), accepted);
+        assert_eq!(size::fit(&mut Command::new(invoked(large.clone())), version).is_ok(), accepted);
         world.apply(invoked(large));
         world.apply(invoked(invoke(2, flow_on(&"k".repeat(1_500)))));
         world.apply(invoked(Invoke { idempotency_key: Some("i".repeat(300)), ..invoke(3, plain_flow()) }));

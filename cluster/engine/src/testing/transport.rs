@@ -24,12 +24,12 @@ use crate::request::permission;
 
 pub(super) struct WorldTransport {
     shared: Arc<Shared>,
-    caller: Option<Identity>,
+    caller: Option<Arc<Identity>>,
     typed: TypedHandlers,
 }
 
 impl WorldTransport {
-    pub(super) fn new(shared: &Arc<Shared>, caller: Option<Identity>) -> Self {
+    pub(super) fn new(shared: &Arc<Shared>, caller: Option<Arc<Identity>>) -> Self {
         Self { shared: Arc::clone(shared), caller, typed: TypedHandlers::default() }
     }
 
@@ -205,11 +205,11 @@ impl Transport for WorldTransport {
     }
 
     fn identity_hash(&self) -> Option<u64> {
-        self.caller.as_ref().map(permission::identity_hash)
+        self.caller.as_deref().map(permission::identity_hash)
     }
 
     fn acting_as(&self, name: &str, claims: &[&str]) -> Result<Arc<dyn Transport>, TransportError> {
-        Ok(Arc::new(Self::new(&self.shared, Some(permission::vouched_identity(name, claims)))))
+        Ok(Arc::new(Self::new(&self.shared, Some(Arc::new(permission::vouched_identity(name, claims))))))
     }
 
     fn for_typed_requests(&self, typed: TypedHandlers) -> Option<Arc<dyn Transport>> {

@@ -165,13 +165,13 @@ impl Partition {
     }
 
     /// Queues a command, or refuses it if it is too large for the log.
-    pub(super) fn take_command(&mut self, command: Command) {
+    pub(super) fn take_command(&mut self, mut command: Command) {
         let request = command.request;
         self.cuts.observe_command(&command);
-        match size::fit(command, self.proposals.entry_version) {
-            Ok(sized) => {
-                self.proposals.deferrable = called_flow(&sized.0).map_or(0, |_| self.proposals.deferrable + 1);
-                self.proposals.pending.push_back(sized);
+        match size::fit(&mut command, self.proposals.entry_version) {
+            Ok(bytes) => {
+                self.proposals.deferrable = called_flow(&command).map_or(0, |_| self.proposals.deferrable + 1);
+                self.proposals.pending.push_back((command, bytes));
                 self.proposals.queued += 1;
             }
             Err(failure) => {

@@ -192,8 +192,9 @@ impl Waiters {
     pub(super) fn completed(&mut self, completion: &Completion) {
         let mut all = self.completions.remove(&completion.invocation).unwrap_or_default();
         // An undecided request gets no result, because it may still be refused as a second call of a workflow's run.
-        let undecided: Vec<_> = all.extract_if(.., |waiting| self.requests.contains_key(&waiting.request)).collect();
-        if !undecided.is_empty() {
+        let is_undecided = |waiting: &ResultWaiter| self.requests.contains_key(&waiting.request);
+        if all.iter().any(is_undecided) {
+            let undecided = all.extract_if(.., |waiting| is_undecided(waiting)).collect();
             self.completions.insert(completion.invocation, undecided);
         }
         for waiting in all {
