@@ -2,7 +2,7 @@
 name: abide
 
 x-node: &node
-  image: abide:0.1.16
+  image: abide:0.1.17
   pull_policy: never
   restart: unless-stopped
   # The default `handlers.stop_wait` of 20s, and 40s for the rest of a stop.

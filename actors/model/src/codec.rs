@@ -14,7 +14,8 @@
 //! | 13 | `80b251e5` | changes of code, erasure, `authorize`, indexes, feeds, transactions, packed journals, turns of deployments |
 //! | 14 | `ce7490c0` | holds |
 //! | 15 | `be1b82d6` | the order of sent transactions, held parts, cancellation of waiting timers, handovers, active builds |
-//! | 16 | – | results in the order of their expiry, and the other rules of the current release |
+//! | 16 | `1021b54f` | results in the order of their expiry, last failures, received cancellations, postponed cuts |
+//! | 17 | – | the rules of the current release, which [`crate::level`] lists |
 //!
 //! No release wrote levels 2 to 7.
 
@@ -32,8 +33,11 @@ pub const LEVEL_13: u8 = 13;
 pub const LEVEL_14: u8 = 14;
 pub const LEVEL_15: u8 = 15;
 pub const LEVEL_16: u8 = 16;
+pub const LEVEL_17: u8 = 17;
+/// The lowest level that a node runs at, which is that of the previous release. Only stored entries have lower ones.
+pub const FLOOR: u8 = LEVEL_16;
 /// The newest version that this build can apply.
-const KNOWN: u8 = LEVEL_16;
+const KNOWN: u8 = LEVEL_17;
 
 #[cfg(feature = "next")]
 static IS_NEXT: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);

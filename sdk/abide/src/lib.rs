@@ -243,7 +243,7 @@ pub use server::{
 #[cfg_attr(docsrs, doc(cfg(feature = "testing")))]
 pub use abide_sdk::__private::test;
 
-/// The version of Abide with its commit, if that is known: `0.1.16 (1a2b3c4)`.
+/// The version of Abide with its commit, if that is known: `0.1.17 (1a2b3c4)`.
 ///
 /// The commit comes from the packaged crate or the git checkout. Set `ABIDE_COMMIT` during the build to override it.
 pub const VERSION: &str = env!("STAMPED_VERSION");
