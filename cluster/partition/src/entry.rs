@@ -12,10 +12,11 @@
 
 use abide_model::codec::{self, CodecError};
 use abide_model::command::Entry;
-use abide_model::level;
 use bytes::Bytes;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
+/// The first feature level with compressed entries. Stored entries of lower levels are all plain.
+const COMPRESSED_LEVEL_MIN: u8 = 14;
 /// No protobuf message begins with this byte.
 const MARKER: u8 = 0;
 /// Bytes from which a command is worth compressing. The cost of smaller ones is CPU time, not bytes.
@@ -34,7 +35,7 @@ struct CompressedEntry<'a> {
 impl<'a> CompressedEntry<'a> {
     #[inline]
     fn parse(data: &'a [u8]) -> Option<Self> {
-        let [level::COMPRESSED_ENTRIES..=u8::MAX, MARKER, rest @ ..] = data else { return None };
+        let [COMPRESSED_LEVEL_MIN..=u8::MAX, MARKER, rest @ ..] = data else { return None };
         let (len, frame) = rest.split_first_chunk()?;
         Some(Self { plain_len: u32::from_be_bytes(*len) as usize, frame })
     }
@@ -42,9 +43,10 @@ impl<'a> CompressedEntry<'a> {
 
 /// Compresses an entry that consists mostly of large commands. `lengths` are those of its commands.
 pub(crate) fn compress(plain: &[u8], lengths: &[usize]) -> Option<Vec<u8>> {
-    if !(LARGE_COMMAND_BYTES_MIN..=PLAIN_BYTES_MAX).contains(&plain.len()) || plain[0] < level::COMPRESSED_ENTRIES {
+    if !(LARGE_COMMAND_BYTES_MIN..=PLAIN_BYTES_MAX).contains(&plain.len()) {
         return None;
     }
+    debug_assert!(plain[0] >= codec::FLOOR, "only new entries are compressed");
     let large_bytes: usize = lengths.iter().filter(|length| **length >= LARGE_COMMAND_BYTES_MIN).sum();
     if large_bytes < plain.len() / 2 {
         return None;
@@ -100,19 +102,18 @@ mod tests {
     }
 
     #[test]
-    fn entry_of_small_commands_or_an_older_level_stays_plain() {
+    fn entry_of_small_commands_stays_plain() {
         let is_compressed = |level, lengths: &[usize]| compress(&plain(level, lengths), lengths).is_some();
-        assert!(is_compressed(codec::LEVEL_14, &[200, 2_000, 200]));
-        assert!(!is_compressed(codec::LEVEL_13, &[2_000]));
-        assert!(!is_compressed(codec::LEVEL_14, &[[200; 100].as_slice(), &[2_000]].concat()));
-        assert!(!is_compressed(codec::LEVEL_14, &[PLAIN_BYTES_MAX]));
+        assert!(is_compressed(codec::FLOOR, &[200, 2_000, 200]));
+        assert!(!is_compressed(codec::FLOOR, &[[200; 100].as_slice(), &[2_000]].concat()));
+        assert!(!is_compressed(codec::FLOOR, &[PLAIN_BYTES_MAX]));
     }
 
     #[test]
     fn entry_beyond_its_stated_length_or_the_limit_is_refused() {
         let decodes = |length, stated: u32| {
-            let head = [&[codec::LEVEL_14, MARKER][..], &stated.to_be_bytes()].concat();
-            decode_entry(&abide_storage::compress(&head, &plain(codec::LEVEL_14, &[length])).unwrap().into()).is_ok()
+            let head = [&[codec::FLOOR, MARKER][..], &stated.to_be_bytes()].concat();
+            decode_entry(&abide_storage::compress(&head, &plain(codec::FLOOR, &[length])).unwrap().into()).is_ok()
         };
         assert!(decodes(2_000, 2_100));
         assert!(!decodes(2_000, 1_000));
@@ -121,7 +122,7 @@ mod tests {
 
     #[test]
     fn truncated_entry_is_refused() {
-        let data = Bytes::from(compress(&plain(codec::LEVEL_14, &[2_000]), &[2_000]).unwrap());
+        let data = Bytes::from(compress(&plain(codec::FLOOR, &[2_000]), &[2_000]).unwrap());
         assert!((2..data.len()).all(|len| decode_entry(&data.slice(..len)).is_err()));
     }
 }

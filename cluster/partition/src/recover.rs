@@ -10,8 +10,8 @@ use abide_storage::{EntryKind, HardState, RecoveredLog};
 
 use crate::PartitionError;
 
-/// Returns the newest format among the applied and the loaded entries. An entry proves that its level is in force,
-/// while the meta replica may not know the level again until it has a leader.
+/// Returns the level of new entries: the highest among the applied and the loaded ones, and at least [`codec::FLOOR`].
+/// An entry proves that its level is in force, while the meta replica may not know the level again until it has a leader.
 pub(crate) fn entry_version(log: &RecoveredLog, applied: &AppliedRow) -> u8 {
     let versions =
         log.entries.iter().filter(|entry| entry.kind == EntryKind::Normal).filter_map(|entry| entry.data.first());

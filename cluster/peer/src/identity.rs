@@ -30,9 +30,9 @@ pub struct PeerIdentity {
     /// Grows with every start, so a lower value identifies a dead process.
     pub boot_id: u64,
     pub protocol: ProtocolRange,
-    /// The program version, for display.
+    /// The version of Abide, which a commit and the name of the program's release may follow.
     pub build: String,
-    /// The advertised `host:port`; `None` from older builds.
+    /// The advertised `host:port`, if the node has one.
     pub address: Option<String>,
 }
 
@@ -40,6 +40,14 @@ impl PeerIdentity {
     /// Only members exchange frames.
     pub(crate) fn is_member(&self) -> bool {
         self.cluster_id.is_some() && self.node.is_some()
+    }
+
+    /// Returns whether the node is older than 0.1.16. It could store the entries of this release, but not apply them.
+    ///
+    /// All releases up to 0.1.16 announce protocol 1, so only their version tells them apart.
+    pub(crate) fn predates_previous_release(&self) -> bool {
+        let version = self.build.split([' ', ',']).next();
+        self.protocol.max == 1 && version != Some("0.1.16")
     }
 }
 

@@ -16,12 +16,12 @@ pub(crate) const HELLO: &str = "/abide.peer.v1.Peer/Hello";
 /// One-way frames, client streaming.
 pub(crate) const SEND: &str = "/abide.peer.v1.Peer/Send";
 pub(crate) const ASK: &str = "/abide.peer.v1.Peer/Ask";
-/// Batched small requests, streaming both ways. Older builds only support [`ASK`].
+/// Batched small requests, streaming both ways. Large requests use [`ASK`].
 pub(crate) const ASKS: &str = "/abide.peer.v1.Peer/Asks";
 /// One large transfer, client streaming.
 pub(crate) const STREAM: &str = "/abide.peer.v1.Peer/Stream";
 
-/// An [`PeerIdentity`].
+/// A [`PeerIdentity`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct WireIdentity {
     #[prost(string, optional, tag = "1")]

@@ -20,7 +20,7 @@ use crate::{
     wire::Wire,
 };
 
-/// Maximum requests per connection. Older builds accept no more.
+/// Maximum requests per connection. The receiver accepts no more.
 pub(crate) const REQUESTS_MAX: usize = 4_096;
 
 #[derive(Default)]

@@ -70,7 +70,8 @@ impl std::fmt::Display for Refusal {
         f.write_str(match self {
             Self::OtherCluster => "the nodes belong to different clusters",
             Self::NoCommonProtocol => {
-                "no version of the protocol is common to both builds: upgrade one version at a time"
+                "the releases of the two nodes are too far apart for a rolling upgrade: stop all nodes, then start all \
+                 with the newer release"
             }
             Self::CertificateMismatch => "the certificate does not match the claimed node",
             Self::OldBoot => "a newer process of the node was seen: two processes may run under one node number",
@@ -106,6 +107,9 @@ pub(crate) fn validate(own: &PeerIdentity, other: &PeerIdentity) -> Result<Agree
         return Err(Refusal::OtherCluster);
     }
     let protocol = own.protocol.common(other.protocol).ok_or(Refusal::NoCommonProtocol)?;
+    if other.predates_previous_release() {
+        return Err(Refusal::NoCommonProtocol);
+    }
     if own.node.is_some() && own.node == other.node {
         return Err(Refusal::Ourselves);
     }
@@ -167,6 +171,21 @@ mod tests {
         assert_eq!(members(&identity(None, None), &identity(None, None)), Ok(false));
         let newer = PeerIdentity { protocol: ProtocolRange { min: 3, max: 3 }, ..identity(Some("a"), Some(2)) };
         assert_eq!(members(&own, &newer), Err(Refusal::NoCommonProtocol));
+    }
+
+    #[test]
+    fn peer_of_protocol_1_is_accepted_only_from_the_previous_release() {
+        let validate_build = |build: &str| {
+            let protocol = ProtocolRange { min: 1, max: 1 };
+            let other = PeerIdentity { protocol, build: build.to_owned(), ..identity(Some("a"), Some(2)) };
+            validate(&identity(Some("a"), Some(1)), &other).err()
+        };
+        for build in ["0.1.16", "0.1.16 (1021b54)", "0.1.16, release 0.1.15"] {
+            assert_eq!(validate_build(build), None, "{build}");
+        }
+        for build in ["0.1.15 (be1b82d)", "0.1.0", "0.1.0 (be8915a), release 0.1.16", "0.1.160", ""] {
+            assert_eq!(validate_build(build), Some(Refusal::NoCommonProtocol), "{build}");
+        }
     }
 
     #[test]

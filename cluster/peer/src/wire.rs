@@ -89,7 +89,7 @@ impl Wire {
                 let path = PathAndQuery::from_static(ASKS);
                 let codec = Exact::<_, AnswerBatch>::default();
                 let request = tonic::Request::new(requests);
-                // An older build has no such stream.
+                // Without the stream, each request is a call of its own, which reports the error.
                 let Ok(answers) = wire.grpc(MESSAGE_BYTES_MAX).streaming(request, path, codec).await else { return };
                 let mut answers = answers.into_inner();
                 // It is set once: a connection has one such task.

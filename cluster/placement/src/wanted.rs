@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use abide_model::access::{AccessRow, TokenRow};
 use abide_model::hold::HoldsRow;
 use abide_model::id::{NodeId, PartitionId};
-use abide_model::level;
 use abide_model::scope_rule::ScopeRulesRow;
 use abide_model::setting::{ONE_BUILD, PARTITION_BUILDS, Setting};
 use abide_model::subscription::SubscriptionsRow;
@@ -14,6 +13,10 @@ use abide_model::table::{
     Placements, ScopeRules, Settings, Subscriptions, Table,
 };
 use abide_model::view::{RawView, ReadError, View as _};
+
+/// The feature level from which the cluster's row counts the changes of its deployments. An old row keeps its level
+/// until all nodes run.
+const COUNTED_DEPLOYS_LEVEL: u32 = 14;
 
 /// The tables of meta.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,7 +47,7 @@ impl Wanted {
     pub fn read(view: &dyn RawView, previous: &Self) -> Result<Option<Self>, ReadError> {
         let Some(cluster) = view.get::<Cluster>(&())? else { return Ok(None) };
         let settings = view.all::<Settings>()?.into_iter().map(|(name, row)| (name, row.value)).collect();
-        let is_known = cluster == previous.cluster && cluster.features >= u32::from(level::COUNTED_DEPLOYS);
+        let is_known = cluster == previous.cluster && cluster.features >= COUNTED_DEPLOYS_LEVEL;
         Ok(Some(Self {
             cluster,
             nodes: all::<Nodes>(view)?,

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use abide_model::erasure::Erasure;
 use abide_model::id::{Millis, PartitionId};
-use abide_model::level;
 use abide_model::table::{Applied, Cluster};
 use abide_model::view::{ReadError, View as _};
 use abide_partition::{Input, Output, Partition, PartitionError, PartitionSettings};
@@ -21,6 +20,8 @@ use crate::{RestoreError, applied, error};
 
 /// Bytes of rows that are read at once.
 const PAGE_BYTES: usize = 1 << 20;
+/// The feature level from which snapshots name the founding time of their cluster.
+const FOUNDED_AT_LEVEL: u32 = 14;
 
 /// The parameters of a copy.
 #[derive(Clone, Debug)]
@@ -128,10 +129,10 @@ async fn record_erasures(
     Ok(repository.put_erasures(&batch, options.now, 0).await?)
 }
 
-/// Returns the feature level of the folder's data, so that the release that wrote it can run on its restored copy.
+/// Returns the feature level of the folder's data, so that the release that wrote it can restore the copy.
 fn data_level(identity: &Identity, meta: &Overlay) -> Result<u32, RestoreError> {
-    if identity.format >= u32::from(level::REPORTED_LEVELS) {
-        return Ok(identity.format);
+    if let Some(level) = identity.level() {
+        return Ok(level);
     }
     let cluster = meta.get::<Cluster>(&()).map_err(error::rows(PartitionId::META))?;
     Ok(cluster.map_or(identity.format, |cluster| cluster.features))
@@ -139,7 +140,7 @@ fn data_level(identity: &Identity, meta: &Overlay) -> Result<u32, RestoreError> 
 
 /// Returns [`SnapshotMeta::founded_at`] as a running node would save it.
 fn founded_at(tables: &Overlay) -> Result<u64, ReadError> {
-    let cluster = tables.get::<Cluster>(&())?.filter(|cluster| cluster.features >= level::CONTINUOUS_BACKUP.into());
+    let cluster = tables.get::<Cluster>(&())?.filter(|cluster| cluster.features >= FOUNDED_AT_LEVEL);
     Ok(cluster.map_or(0, |cluster| cluster.created_at))
 }
 

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use abide_model::command::{Body, Command};
 use abide_model::erasure::{Erasure, ErasureCommand, ErasureId, ErasureRow, KeySelection, UnauditedRow};
 use abide_model::id::{Millis, PartitionId};
-use abide_model::level;
 use abide_model::table::{ActiveErasures, AuditEntries, Erasures, Table as _};
 use abide_model::view::{RawView, ReadError, View as _};
 use abide_snapshot::{ERASURE_SPREAD_MS, ErasureBatch, Repository};
@@ -52,7 +51,7 @@ pub struct UndoneErasures {
 pub struct RepeatedErasures {
     /// These have begun again. Their keys serve no request until they end.
     pub repeated: Vec<ErasureId>,
-    /// The data of these has returned, because the snapshots predate erasures or their records.
+    /// The data of these has returned, because the release that saved the snapshots kept no records of erasures.
     pub unsupported: Vec<ErasureId>,
     /// The error of the first object that could not be searched for erasures.
     pub damage: Option<String>,
@@ -292,7 +291,6 @@ impl ErasureSource {
 struct Repetition<'a> {
     options: &'a FillOptions,
     tables: &'a OfflineTables<'a>,
-    is_supported: bool,
     ids: BTreeSet<ErasureId>,
     /// Those of `ids` that have yet to begin.
     chunk: SavedErasures,
@@ -387,15 +385,13 @@ impl Repetition<'_> {
         if !self.is_missing(source, id)? {
             return Ok(());
         }
-        if keys.is_none() && self.is_supported {
+        let Some(keys) = keys else {
             self.keyless.insert(id);
             return if self.keyless.len() > KEYLESS_MAX { Err(RestoreError::TooManyErasures) } else { Ok(()) };
-        }
+        };
         self.ids.insert(id);
         self.keyless.remove(&id);
-        if let Some(keys) = keys.filter(|_| self.is_supported) {
-            self.chunk.insert(id, keys);
-        }
+        self.chunk.insert(id, keys);
         if self.chunk.bytes >= CHUNK_BYTES_SOFT_MAX { self.begin_chunk() } else { Ok(()) }
     }
 
@@ -481,7 +477,6 @@ pub(crate) async fn repeat(
     let mut found = Repetition {
         options,
         tables,
-        is_supported: tables.level >= level::ERASURE.into(),
         ids: BTreeSet::new(),
         chunk: SavedErasures::default(),
         keyless: BTreeSet::new(),
@@ -500,15 +495,13 @@ pub(crate) async fn repeat(
     }
     found.refuse_undecided(&undecided).await?;
     found.begin_chunk()?;
-    let mut report = RepeatedErasures {
+    Ok(RepeatedErasures {
         unsupported: Vec::from_iter(found.keyless),
         damage: found.damage,
-        repeated: Vec::new(),
+        repeated: Vec::from_iter(found.ids),
         paused_subscriptions: found.kafka.paused,
         keys: found.keys,
-    };
-    if found.is_supported { &mut report.repeated } else { &mut report.unsupported }.extend(found.ids);
-    Ok(report)
+    })
 }
 
 /// Returns a partition that has not begun the erasure. The others would ignore its command.

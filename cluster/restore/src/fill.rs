@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use abide_model::codec;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{AppliedRow, SequenceRow, Sequences, Table};
 use abide_snapshot::{LOG_SEARCH_DEPTH, Repository, SnapshotId, SnapshotMeta};
@@ -30,7 +31,7 @@ pub struct Filled {
     pub log: Vec<LogWrite>,
     /// The summary for the operator.
     pub report: Report,
-    /// The highest feature level of the snapshots.
+    /// The highest feature level of the snapshots, and at least [`codec::FLOOR`].
     pub level: u32,
 }
 
@@ -169,8 +170,7 @@ pub(crate) async fn fill_from(
         if let Some(risks) = &mut risks {
             let log_time = Millis(partition.applied.log_time);
             risks.prepared.extend(transactions::prepared_turns(store, partition.id.partition)?);
-            let level = partition.manifest.meta.features.max(partition.applied.entry_version);
-            risks.unique_fields.extend(transactions::reset_claims(store, partition.id.partition, log_time, level)?);
+            risks.unique_fields.extend(transactions::reset_claims(store, partition.id.partition, log_time)?);
             schedules::forget_lost_runs(store, partition.id.partition, repository.cluster().partitions)?;
         }
     }
@@ -194,7 +194,8 @@ pub(crate) async fn fill_from(
     }
     log.extend(carried.log);
     // An applied entry proves its level, even if the meta replica of the saving node lagged.
-    let level = loaded.iter().map(|one| one.manifest.meta.features.max(one.applied.entry_version)).max().unwrap_or(0);
+    let saved_levels = loaded.iter().map(|one| one.manifest.meta.features.max(one.applied.entry_version));
+    let level = saved_levels.fold(codec::FLOOR.into(), u32::max);
     if split.divides() {
         // This comes last, because the messages must take effect in the new epoch and with the new state versions.
         OutboxDrain { store, split, level, log_time: Millis(log_time) }.run()?;

@@ -26,7 +26,7 @@ const BATCH_BYTES_SOFT_MAX: usize = 4 << 20;
 pub(crate) struct OfflineTables<'a> {
     pub(crate) store: &'a Arc<dyn StateStore>,
     count: u32,
-    /// The feature level of the snapshots. With newer rules, the build that saved them could not open the folder.
+    /// The feature level of the restored folder. Newer rules would rule out a rollback to the previous release.
     pub(crate) level: u32,
     /// The latest log time of any partition, so that no message arrives before it was sent.
     pub(crate) log_time: Millis,

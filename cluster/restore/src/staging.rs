@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use abide_model::hold::CopyMark;
 use abide_model::id::PartitionId;
-use abide_model::level;
 use abide_model::table::{AccessTokens, Applied, AppliedRow, Holds, Table};
 use abide_model::view::{View as _, Write, WriteOp};
 use abide_storage::StateStore;
@@ -39,8 +38,6 @@ pub(crate) fn mark_as_copy(store: &Arc<dyn StateStore>, filled: &mut Filled) -> 
         applied::write(&**store, PartitionId::META, &applied::alone(AppliedRow::default(), meta::START))?;
         filled.log.push(applied::log(PartitionId::META, meta::START));
     }
-    // An older build would ignore the mark, so it must refuse the folder.
-    filled.level = filled.level.max(level::HOLDS.into());
     Ok(())
 }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use abide_model::id::{InvocationId, Millis, PartitionId};
 use abide_model::index::IndexPhase;
-use abide_model::level::POSTPONED_TURNS;
 use abide_model::table::{
     Claims, Duplicates, Empty, Expiries, Expiry, ExpiryKey, IndexDefinitions, Invocations, Prepared, Table,
 };
@@ -53,7 +52,6 @@ pub(crate) fn reset_claims(
     store: &Arc<dyn StateStore>,
     partition: PartitionId,
     log_time: Millis,
-    level: u32,
 ) -> Result<Vec<String>, RestoreError> {
     clear::<Claims>(store, partition)?;
     clear::<Duplicates>(store, partition)?;
@@ -68,7 +66,7 @@ pub(crate) fn reset_claims(
             writes.push(put::<Expiries>(&ExpiryKey { due: log_time, what: Expiry::Index(id) }, &Empty {}));
         }
         row.claim_cursor = Some(Bytes::new());
-        row.lacks_claims = level >= u32::from(POSTPONED_TURNS);
+        row.lacks_claims = true;
         writes.push(put::<IndexDefinitions>(&id, &row));
         Ok(writes)
     })?;

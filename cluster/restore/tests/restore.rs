@@ -400,8 +400,9 @@ async fn partition_left_out_starts_empty_with_matching_sequences() {
 }
 
 #[tokio::test]
-async fn restored_folder_has_the_format_of_its_snapshots() {
-    for (level, format) in [(8, 1), (9, 9)] {
+async fn restored_folder_has_the_format_of_its_snapshots_or_the_floor() {
+    let floor = u32::from(codec::FLOOR);
+    for (level, format) in [(8, floor), (floor, floor), (codec::features(), codec::features())] {
         let repository = repository().await;
         let folder = tempfile::tempdir().unwrap();
         save(&repository, P0, 50, 8, vec![]).await;
@@ -459,8 +460,8 @@ async fn restored_logs_record_their_ends() {
     let deleted = id(LOGS + 1);
     let earlier = RestoredLogRow { restores: vec![LogRestore { end: 1, epoch: 5 }] };
     rows.extend([row::<RestoredLogs>(&deleted, &earlier), row::<RestoredLogs>(&id(0), &earlier)]);
-    save(&repository, P0, 70, codec::LEVEL_12.into(), rows).await;
-    save(&repository, P1, 70, codec::LEVEL_12.into(), vec![]).await;
+    save(&repository, P0, 70, 12, rows).await;
+    save(&repository, P1, 70, 12, vec![]).await;
 
     restore(&repository, &options(folder.path())).await.unwrap();
     let found = Found::open(folder.path());

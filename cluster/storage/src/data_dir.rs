@@ -29,7 +29,6 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use abide_model::codec;
-use abide_model::level;
 use abide_model::limits::PARTITIONS_MAX;
 
 use crate::{StorageError, files, starts};
@@ -38,6 +37,8 @@ use crate::{StorageError, files, starts};
 ///
 /// From feature level 9 on, the format is the highest level whose data the directory may contain: see [`raise_format`].
 pub const IDENTITY_FORMAT: u32 = 1;
+/// The first feature level that is also a format. The folders of lower levels have [`IDENTITY_FORMAT`].
+const LEVEL_AS_FORMAT_MIN: u32 = 9;
 
 const RESERVATION: &str = "IDENTITY.tmp";
 const NEXT_IDENTITY: &str = "IDENTITY.new";
@@ -57,6 +58,14 @@ pub struct Identity {
     pub store_uuid: String,
     /// Fixed when the cluster is founded, because it determines the partition of each key.
     pub partitions: u32,
+}
+
+impl Identity {
+    /// Returns the highest feature level whose data the directory may contain, if its format tells.
+    #[must_use]
+    pub fn level(&self) -> Option<u32> {
+        Some(self.format).filter(|format| *format >= LEVEL_AS_FORMAT_MIN)
+    }
 }
 
 /// The values that an existing data directory must match and a new one receives.
@@ -425,9 +434,8 @@ pub fn raise_format(path: &Path, level: u32) -> Result<(), DataDirError> {
     if format > identity.format { store_identity(path, &Identity { format, ..identity }) } else { Ok(()) }
 }
 
-/// Builds up to level 8 only open format 1, so a higher format would lock them out of their own data.
 fn format_of(level: u32) -> u32 {
-    if level < u32::from(level::REPORTED_LEVELS) { IDENTITY_FORMAT } else { level }
+    if level < LEVEL_AS_FORMAT_MIN { IDENTITY_FORMAT } else { level }
 }
 
 /// Makes [`DataDir::check_may_serve`] fail with `reason` from now on.

@@ -125,20 +125,6 @@ impl StorageError {
         }
     }
 
-    /// Returns whether acknowledged data is lost. The replica must then never rejoin under its identity.
-    #[must_use]
-    pub fn is_quarantine(&self) -> bool {
-        matches!(
-            self,
-            Self::JournalDamaged { .. }
-                | Self::JournalMissing { .. }
-                | Self::LostAcknowledged { .. }
-                | Self::GuardDamaged { .. }
-                | Self::LogDamaged { .. }
-                | Self::UndecodableRow { .. }
-        )
-    }
-
     pub(crate) fn io(action: &'static str, path: &std::path::Path, source: std::io::Error) -> Self {
         Self::Io { action, path: path.to_path_buf(), source }
     }

@@ -108,8 +108,7 @@ impl FjallLog {
     /// Truncates an interrupted last write.
     ///
     /// # Errors
-    /// [`StorageError::InUse`] and [`StorageError::Io`] leave the log unchanged and can be retried. See also
-    /// [`StorageError::is_quarantine`].
+    /// [`StorageError::InUse`] and [`StorageError::Io`] leave the log unchanged and can be retried.
     pub fn open(dir: &Path, settings: FjallLogSettings) -> Result<Self, StorageError> {
         let store_dir = StoreDir::lock(STORE, dir, "replace this replica")?;
         let created = match JournalManifest::read(dir)? {

@@ -12,7 +12,6 @@ use std::{
     },
 };
 
-use abide_model::level;
 use bytes::Bytes;
 use fjall::{Keyspace, OwnedWriteBatch, PersistMode, Snapshot};
 use serde::{Deserialize, Serialize};
@@ -29,6 +28,9 @@ use crate::{
 };
 use rows::{ScanOrder, ScanRange, StoredRows};
 
+/// The format of a data folder from which large rows are compressed. An older folder stays readable for its release
+/// until it receives a new entry.
+const COMPRESSED_ROWS_LEVEL: u32 = 14;
 const STORE: &str = "state";
 const ADVICE: &str = "replace a cluster member with an empty folder, or restore a single node from snapshots";
 
@@ -251,7 +253,7 @@ impl StateStore for FjallState {
     }
 
     fn set_level(&self, level: u32) {
-        self.database.compresses.store(level >= u32::from(level::COMPRESSED_ROWS), Ordering::Release);
+        self.database.compresses.store(level >= COMPRESSED_ROWS_LEVEL, Ordering::Release);
     }
 
     fn compaction(&self) -> Option<Compaction> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use abide_model::level;
+use abide_model::codec;
 use abide_storage::{
     Compaction, CompactionProgress, FjallState, LogBatch, LogStore as _, LogWrite, StateStore as _, StateWrite,
     decompress_embedded,
@@ -156,7 +156,7 @@ fn plain_rows_compacted_are_compressed_and_can_be_erased() {
     let row = |lines: u16| order(0, lines.into()) + MARKER;
     let sizes = [20_u16, 100, 1_000];
     state.write(sizes.map(|lines| put(&lines.to_be_bytes(), row(lines))).into()).unwrap();
-    state.set_level(level::COMPRESSED_ROWS.into());
+    state.set_level(codec::features());
     compact(state.compaction());
     assert!(has_marker_in(dir.path(), "tables") && has_marker_in(dir.path(), "blobs"));
     for path in files_with_marker(dir.path()) {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::ops::ControlFlow;
 
-use abide_model::level;
+use abide_model::codec;
 use abide_storage::{FjallState, StateStore as _};
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ fn write_orders(state: &FjallState) -> Vec<Bytes> {
     let orders: Vec<Bytes> = (0..2 * ORDERS).map(|number| order(number.into(), 20).into()).collect();
     let row = |number: u8| ([number].into(), Some(orders[usize::from(number)].clone()));
     state.write((0..ORDERS).map(row).collect()).unwrap();
-    state.set_level(level::COMPRESSED_ROWS.into());
+    state.set_level(codec::features());
     state.write((ORDERS..2 * ORDERS).map(row).collect()).unwrap();
     orders
 }

@@ -85,7 +85,7 @@ impl Partition {
         let members = self.members();
         // Rule P13. `pending_conf_index` is at least the index of the latest change, also under a new leader.
         let is_outdated = planned_at.is_some_and(|index| index < raft.pending_conf_index);
-        // Older builds send no index. This check keeps their late requests from giving a vote to a removed replica.
+        // A late request without an index must not give a vote to a removed replica either.
         let promotes_stranger = voters.iter().any(|voter| !members.contains(*voter));
         if members.is_joint() || is_outdated || promotes_stranger {
             return Ok(());

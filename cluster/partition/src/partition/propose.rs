@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use abide_machine::size;
+use abide_model::codec;
 use abide_model::command::{Access, Body, Command, Entry as CommandEntry, Form, Target};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{Millis, PartitionId};
@@ -13,7 +14,6 @@ use abide_model::limits::{COMMANDS_PER_ENTRY_MAX, ENTRY_BYTES_SOFT_MAX, WRITE_BY
 use abide_model::quota::Quotas;
 use abide_model::table::Objects;
 use abide_model::view::View as _;
-use abide_model::{codec, level};
 use prost::Message as _;
 use raft::StateRole;
 
@@ -56,6 +56,7 @@ pub(super) struct Proposals {
 
 impl Proposals {
     pub(super) fn new(entry_version: u8) -> Self {
+        debug_assert!(entry_version >= codec::FLOOR, "only stored entries have a level below the floor");
         Self {
             pending: VecDeque::new(),
             deferrable: 0,
@@ -116,8 +117,7 @@ impl Proposals {
 
     /// Moves the oldest commands into an entry. Also returns their encoded lengths.
     fn next_entry(&mut self, now: Millis, cut: u64) -> (CommandEntry, Vec<usize>) {
-        let carries_quotas = self.entry_version >= level::QUOTAS && self.quotas != Quotas::IMPLIED;
-        let quotas = carries_quotas.then_some(self.quotas);
+        let quotas = (self.quotas != Quotas::IMPLIED).then_some(self.quotas);
         let mut count = 0;
         let mut bytes = 0;
         while count < self.pending.len().min(COMMANDS_PER_ENTRY_MAX) && bytes < ENTRY_BYTES_SOFT_MAX {

@@ -74,8 +74,10 @@ async fn foreign_nodes_are_refused_with_reason() {
         other.peers.stop().await;
     };
     refused(PeerIdentity { cluster_id: Some("c2".to_owned()), ..identity(2, 1) }, Refusal::OtherCluster).await;
-    let protocol = ProtocolRange { min: 2, max: 3 };
+    let protocol = ProtocolRange { min: 3, max: 4 };
     refused(PeerIdentity { protocol, ..identity(2, 1) }, Refusal::NoCommonProtocol).await;
+    let protocol = ProtocolRange { min: 1, max: 1 };
+    refused(PeerIdentity { protocol, build: "0.1.15".to_owned(), ..identity(2, 1) }, Refusal::NoCommonProtocol).await;
     one.peers.ban(3);
     refused(identity(3, 1), Refusal::Banned).await;
     assert!(one.seen.callers.lock().unwrap().is_empty());

@@ -144,7 +144,7 @@ pub(crate) fn identity(node: NodeId, boot_id: u64) -> PeerIdentity {
         cluster_id: Some("c1".to_owned()),
         node: Some(node),
         boot_id,
-        protocol: ProtocolRange { min: 1, max: 1 },
+        protocol: ProtocolRange { min: 1, max: 2 },
         build: "test".to_owned(),
         address: None,
     }

@@ -30,7 +30,7 @@ const SENDER: PartitionId = PartitionId::META;
 pub(crate) struct OutboxDrain<'a> {
     pub(crate) store: &'a Arc<dyn StateStore>,
     pub(crate) split: PartitionSplit,
-    /// The feature level of the snapshots. With newer rules, the build that saved them could not open the folder.
+    /// The feature level of the restored folder. Newer rules would rule out a rollback to the previous release.
     pub(crate) level: u32,
     /// The latest log time of any parent, so that no message arrives before it was sent.
     pub(crate) log_time: Millis,

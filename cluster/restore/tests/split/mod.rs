@@ -183,7 +183,7 @@ async fn backlog_of_several_pages_arrives_once_and_in_order_at_any_level() {
             let incarnations: BTreeSet<_> = values::<Invocations>(home).iter().map(|row| row.incarnation).collect();
             let applied = values::<Applied>(home).remove(0);
             assert!(incarnations.into_iter().eq(1..=applied.last_incarnation));
-            assert_eq!((applied.last_incarnation, applied.listed), ((SENT - TAKEN) / 2, level > 1));
+            assert_eq!((applied.last_incarnation, applied.listed), ((SENT - TAKEN) / 2, true));
         }
         assert!(cluster.all::<Sequences>().is_empty() && cluster.all::<Outbox>().is_empty());
     }

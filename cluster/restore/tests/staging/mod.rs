@@ -1,9 +1,9 @@
 //! Copies for tests.
 
+use abide_model::codec;
 use abide_model::command::{Access, Form, Invoke, OutboxBody, OutboxMessage, Target};
 use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
-use abide_model::level;
 use abide_model::table::{Applied, Direction, Holds, Invocations, Outbox};
 use abide_model::view::View as _;
 use abide_restore::{RestoreOptions, restore};
@@ -29,7 +29,7 @@ async fn copy_of_an_older_level_holds_messages_in_flight_and_refuses_older_build
     let folder = tempfile::tempdir().unwrap();
     restore(&repository, &RestoreOptions { cluster_id: "cl_copy_1".into(), ..options(folder.path()) }).await.unwrap();
 
-    assert_eq!(DataDir::peek_identity(folder.path()).unwrap().unwrap().format, u32::from(level::HOLDS));
+    assert_eq!(DataDir::peek_identity(folder.path()).unwrap().unwrap().format, u32::from(codec::FLOOR));
     let mut found = Found::open(folder.path());
     let copy = found.partition(PartitionId::META).view().get::<Holds>(&()).unwrap().unwrap().copy.unwrap();
     let arrived = found.view(P1).get::<Invocations>(&id).unwrap().unwrap();

@@ -9,11 +9,13 @@ use std::{
 };
 
 use abide_model::id::{Millis, PartitionId};
-use abide_model::level;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::{CutIndex, REQUESTS_MAX, REUSE_AGE, Repository, cuts::CutEntry};
 use crate::{Depth, Listed, Manifest, ObjectInfo, PartHash, SnapshotError, SnapshotId, store::list_all};
+
+/// The feature level from which a snapshot avoids the names of marked parts. A store keeps snapshots of lower levels.
+const PART_MARKS_LEVEL: u32 = 13;
 
 /// Tolerated difference between the clocks of the nodes and of the store.
 pub(super) const CLOCK_SKEW_MAX: Duration = Duration::from_hours(1);
@@ -155,7 +157,7 @@ impl Repository {
         }
         let marks = self.list_marks(partition).await?;
         let is_old = |time_ms: Option<u64>| time_ms.is_some_and(|time_ms| time_ms < ages.old_before_ms);
-        // The part's own age matters, because older builds ignore marks and upload a part again.
+        // The part's own age matters, because snapshots below `PART_MARKS_LEVEL` uploaded marked parts again.
         let is_due = |hash: &PartHash, part: &ObjectInfo| {
             is_old(marks.get(hash).and_then(|mark| mark.marked_ms)) && is_old(Some(part.modified_ms))
         };
@@ -204,7 +206,7 @@ impl Repository {
     ) -> Result<(), SnapshotError> {
         let marked_by_ms = ages.old_before_ms.saturating_add(Millis::of(CLOCK_SKEW_MAX));
         for (id, entry) in history {
-            let avoids_due = entry.since_ms > marked_by_ms && entry.features >= u32::from(level::PART_MARKS);
+            let avoids_due = entry.since_ms > marked_by_ms && entry.features >= PART_MARKS_LEVEL;
             if avoids_due || due.is_empty() {
                 continue;
             }

@@ -44,7 +44,6 @@ use abide_model::codec;
 use abide_model::command::NodeInfo;
 use abide_model::hold::{CopyMark, is_copy_id};
 use abide_model::id::NodeId;
-use abide_model::level;
 use abide_partition::Bounds;
 use abide_peer::{PeerSettings, Peers, ProtocolRange, TlsFiles, TlsMode, TlsSettings};
 use abide_remote::function::FunctionInvoker;
@@ -68,8 +67,9 @@ use super::stop::{ABANDON_TIME, DRAIN_TIME};
 use super::{ExportThread, Exporter, Node, StartError, crash_pause, crashes, second_cluster, subscriptions};
 use crate::open_files::FileBudget;
 
-/// The supported versions of the peer protocol.
-const PROTOCOL: ProtocolRange = ProtocolRange { min: 1, max: 1 };
+/// The supported versions of the peer protocol, which are feature levels, so only neighbouring releases connect. The
+/// range begins at 1 instead of [`codec::FLOOR`], because 0.1.16 announces only that version.
+const PROTOCOL: ProtocolRange = ProtocolRange { min: 1, max: codec::LEVEL_17 as u32 };
 /// The folder in the data directory that holds diagnostics of a faulty replica.
 const EVIDENCE: &str = "evidence";
 /// The most by which the tables of a new log exceed the default size.
@@ -352,7 +352,7 @@ fn open(
     };
     let mut drivers = Driver::open_all(Box::new(log), state, settings, surroundings, registry)?;
     check_features(&cluster)?;
-    if *node == FOUNDER && identity.format >= u32::from(level::REPORTED_LEVELS) {
+    if *node == FOUNDER && identity.format > u32::from(codec::FLOOR) {
         Driver::adopt_restored_level(&mut drivers, &cluster, identity.format)?;
     }
     step("logs");

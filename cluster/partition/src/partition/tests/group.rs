@@ -967,9 +967,8 @@ fn installed_snapshot_drops_remembered_flows() {
 fn followers_apply_the_quotas_of_the_leader() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     let leader = group.leader().unwrap();
-    group.replicas.get_mut(&leader).unwrap().partition.set_quotas(Quotas { state_bytes: 0, ..Quotas::IMPLIED });
     group.count(1, 9);
-    group.handle(leader, Input::Features(codec::features()));
+    group.replicas.get_mut(&leader).unwrap().partition.set_quotas(Quotas { state_bytes: 0, ..Quotas::IMPLIED });
     group.count(10, 10);
     group.tick(5);
     group.agree(&[1, 2, 3]);
@@ -977,29 +976,37 @@ fn followers_apply_the_quotas_of_the_leader() {
 }
 
 #[test]
+fn entry_version_meta_reports_an_old_level_stays_at_the_floor() {
+    let mut group = Group::of(&[1]).elected();
+    group.handle(1, Input::Features(12));
+    group.count(1, 2);
+    assert_eq!(group.replicas[&1].partition.applied.entry_version, u32::from(codec::FLOOR));
+}
+
+#[test]
 fn entry_version_meta_lags_follows_applied_entries() {
     let mut group = Group::of(&[1, 2, 3]).elected();
     let leader = group.leader().unwrap();
-    group.handle(leader, Input::Features(u32::from(codec::LEVEL_9)));
+    group.handle(leader, Input::Features(codec::features()));
     group.count(1, 2);
     group.tick(5);
     for replica in [1, 2, 3] {
-        group.handle(replica, Input::Features(8));
-        assert_eq!(group.replicas[&replica].partition.proposals.entry_version(), codec::LEVEL_9);
+        group.handle(replica, Input::Features(codec::FLOOR.into()));
+        assert_eq!(group.replicas[&replica].partition.proposals.entry_version(), codec::newest());
     }
 }
 
 #[test]
 fn entry_version_after_restart_follows_the_log() {
     let mut group = Group::of(&[1]).elected();
-    group.handle(1, Input::Features(u32::from(codec::LEVEL_9)));
+    group.handle(1, Input::Features(codec::features()));
     group.count(1, 2);
     group.restart(1);
-    assert_eq!(group.replicas[&1].partition.proposals.entry_version(), codec::LEVEL_9);
+    assert_eq!(group.replicas[&1].partition.proposals.entry_version(), codec::newest());
 
     group.tick(60);
     group.checkpoint(1);
     assert_eq!(group.stats(1).first, group.stats(1).applied + 1, "the log is empty");
     group.restart(1);
-    assert_eq!(group.replicas[&1].partition.proposals.entry_version(), codec::LEVEL_9);
+    assert_eq!(group.replicas[&1].partition.proposals.entry_version(), codec::newest());
 }
