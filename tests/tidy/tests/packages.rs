@@ -13,7 +13,7 @@ fn requirements_equal_locked_versions() {
     let requirements: Vec<_> = lines.filter_map(|line| line.split_once(" = ")).collect();
     assert!(requirements.len() > 50);
     for (name, value) in requirements {
-        let version = value.split('"').nth(1).unwrap().trim_start_matches('~');
+        let version = value.split('"').nth(1).unwrap().trim_start_matches('=');
         let is_locked = |end| LOCK.contains(&format!("name = \"{name}\"\nversion = \"{version}{end}"));
         assert!(is_locked('"') || is_locked('+'), "Cargo.lock does not have {name} {version}");
     }

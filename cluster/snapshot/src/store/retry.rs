@@ -2,6 +2,7 @@
 
 use std::{future::Future, sync::Arc, time::Duration};
 
+use abide_model::backoff::Backoff;
 use bytes::Bytes;
 
 use crate::{
@@ -57,6 +58,7 @@ impl RetryingStore {
     ) -> (Result<T, StoreError>, bool) {
         let mut is_unknown = false;
         let mut number = 1;
+        let mut backoff = Backoff::new(self.policy.pause, self.policy.pause_max);
         loop {
             let error = match timed(self.policy.attempt_timeout, action, key, attempt()).await {
                 Err(error) if error.is_retryable() => error,
@@ -66,7 +68,7 @@ impl RetryingStore {
             if number >= self.policy.attempts {
                 return (Err(error), is_unknown);
             }
-            let pause = pause(&self.policy, number);
+            let pause = jittered(backoff.next_pause());
             tracing::debug!(store = %self.store.describe(), %error, number, ?pause, "attempt at the object store failed");
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
@@ -145,8 +147,7 @@ async fn timed<T>(
 }
 
 /// Uses full jitter, so that nodes do not retry in step.
-fn pause(policy: &StoreRetryPolicy, number: u32) -> Duration {
-    let whole = policy.pause.saturating_mul(1 << (number - 1).min(20)).min(policy.pause_max);
+fn jittered(whole: Duration) -> Duration {
     // Without randomness, use the full pause.
     let part = getrandom::u32().map_or(1.0, |drawn| f64::from(drawn) / f64::from(u32::MAX));
     whole.mul_f64(part)
@@ -157,13 +158,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_to_their_limit() {
-        let policy = StoreRetryPolicy::default();
-        for number in 1..100 {
-            let most = policy.pause.saturating_mul(1 << (number - 1).min(20)).min(policy.pause_max);
-            assert!(pause(&policy, number) <= most);
-        }
-        let drawn: Vec<_> = (0..20).map(|_| pause(&policy, 5)).collect();
+    fn jittered_pauses_differ_and_stay_within_the_whole() {
+        let whole = Duration::from_secs(8);
+        let drawn: Vec<_> = (0..20).map(|_| jittered(whole)).collect();
+        assert!(drawn.iter().all(|pause| *pause <= whole));
         assert!(drawn.iter().any(|pause| *pause != drawn[0]), "they are drawn");
     }
 }

@@ -17,6 +17,8 @@ pub(super) fn service(settings: &CloudSettings, variables: Variables<'_>) -> Res
         .with_bucket_name(&settings.bucket)
         .with_base_url(&endpoint)
         .with_retry(no_retries())
+        // Bulk deletions use Google's JSON API. An endpoint without it answers 404, which would count as deleted.
+        .with_disable_bulk_delete(true)
         .with_client_options(ClientOptions::new().with_allow_http(settings.allow_http))
         .with_http_connector(Connector::new(&endpoint).map_err(|reason| settings.rejected(reason))?);
 

@@ -48,7 +48,7 @@ impl BackupKeyFile {
     /// Fails if the file exists, because its key may be the only way to read some backups.
     pub fn create(&self) -> Result<String, BackupKeyError> {
         let key = SealingKey::generate()?;
-        let digits = key.0.map(|byte| format!("{byte:02x}")).concat();
+        let digits = hex::encode(key.0);
         let write = || -> io::Result<()> {
             let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&self.0)?;
             writeln!(file, "# Abide backup key {}\n{digits}", key.id())?;
@@ -110,10 +110,9 @@ impl BackupKeyFile {
 
 /// Returns the key, or describes the line without quoting it.
 fn parse(line: &str) -> Result<SealingKey, String> {
-    let digits: Option<Vec<u8>> = line.chars().map(|digit| u8::try_from(digit.to_digit(16)?).ok()).collect();
-    let digits = digits.ok_or("characters other than 0-9 and a-f")?;
-    if digits.len() != KEY_DIGITS {
-        return Err(format!("{} digits", digits.len()));
+    if !line.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err("characters other than 0-9 and a-f".to_owned());
     }
-    Ok(SealingKey(std::array::from_fn(|index| (digits[2 * index] << 4) | digits[2 * index + 1])))
+    let secret = hex::FromHex::from_hex(line).map_err(|_| format!("{} digits", line.len()))?;
+    Ok(SealingKey(secret))
 }
