@@ -79,6 +79,7 @@ status=0
 run_tests samples tests/main.rs samples || status=1
 run_tests samples tests/tour/main.rs tour || status=1
 run_tests samples src/bin/agent/main.rs agent || status=1
+run_tests samples src/bin/devices/main.rs devices || status=1
 run_tests sdk/abide tests/usage/main.rs usage || status=1
 [ "$status" -eq 0 ] || echo "The tests of $commit differ with today's crates. See tests/released/README.md." >&2
 exit "$status"

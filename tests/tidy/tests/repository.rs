@@ -29,11 +29,11 @@ pub(crate) fn table(text: &str, heading: &str) -> Vec<Vec<String>> {
         .collect()
 }
 
-/// Returns the path and text of each tracked file with `extension`, except the frozen copies of released commits.
+/// Returns the path and text of each tracked file with `extension`.
 pub(crate) fn texts(folder: &str, extension: &str) -> Vec<(String, String)> {
     let mut texts = Vec::new();
     for file in tracked(folder) {
-        if file.ends_with(extension) && !file.starts_with("tests/released/") {
+        if file.ends_with(extension) {
             let text = read(&file);
             texts.push((file, text));
         }
