@@ -138,9 +138,9 @@ fn data_level(identity: &Identity, meta: &Overlay) -> Result<u32, RestoreError> 
     Ok(cluster.map_or(identity.format, |cluster| cluster.features))
 }
 
-/// Returns [`SnapshotMeta::founded_at`] as a running node would save it.
-fn founded_at(tables: &Overlay) -> Result<u64, ReadError> {
-    let cluster = tables.get::<Cluster>(&())?.filter(|cluster| cluster.features >= FOUNDED_AT_LEVEL);
+/// Returns [`SnapshotMeta::founded_at`] as a node that runs at `level` would save it.
+fn founded_at(tables: &Overlay, level: u32) -> Result<u64, ReadError> {
+    let cluster = tables.get::<Cluster>(&())?.filter(|_| level >= FOUNDED_AT_LEVEL);
     Ok(cluster.map_or(0, |cluster| cluster.created_at))
 }
 
@@ -170,7 +170,7 @@ fn read_replica(
         created_at: options.now,
         // An offline copy belongs to no cut.
         cut: 0,
-        founded_at: founded_at(&tables).map_err(error::rows(partition))?,
+        founded_at: founded_at(&tables, features).map_err(error::rows(partition))?,
     };
     if missing > 0 {
         match apply_log(log, tables.stored(), identity.partitions, &template, committed) {
@@ -226,7 +226,7 @@ fn apply_log(
         log_time: exported.log_time,
         state_hash: exported.state_hash,
         // The founding may be among the entries.
-        founded_at: founded_at(replica.view()).unwrap_or(template.founded_at),
+        founded_at: founded_at(replica.view(), template.features).unwrap_or(template.founded_at),
         ..template.clone()
     };
     Ok(ReplicaState { meta, rows: exported.rows, missing: 0, committed, erasures })
