@@ -463,7 +463,7 @@ impl Cluster {
     }
 
     /// Starts a stopped node without waiting for it.
-    pub(crate) fn begin(&mut self, place: usize) {
+    pub fn begin(&mut self, place: usize) {
         let node = &mut self.nodes[place];
         node.open_next_log();
         node.process = Some(node.program.begin());

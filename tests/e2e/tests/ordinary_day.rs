@@ -9,7 +9,6 @@ mod load;
 mod nginx;
 
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -89,12 +88,8 @@ async fn run(shape: DayShape) {
     assert!(on_cluster.is_zero() && on_single_node.is_zero(), "the day did harm: see the counts above");
 }
 
-/// Sets the wait only if the node has that setting. An earlier release would refuse to start, and show no counts.
 fn shop(stop_wait: Duration) -> Plan {
-    let help = Command::new(app("shop")).arg("--help").output().unwrap();
-    let has_setting = String::from_utf8_lossy(&help.stdout).contains("stop_wait");
-    let plan = Plan::new(app("shop"));
-    if has_setting { plan.env(STOP_WAIT, format!("{}s", stop_wait.as_secs())) } else { plan }
+    Plan::new(app("shop")).env(STOP_WAIT, format!("{}s", stop_wait.as_secs()))
 }
 
 /// A cluster under load, and the records of its operator.

@@ -330,7 +330,7 @@ async fn message_to_new_handler_runs_right_after_the_deploy() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn held_feature_level_rises_only_after_the_last_node_lifts_it() {
     const SETTING: &str = "ABIDE_UPGRADE__HOLD_LEVEL";
-    const HELD: u32 = 14;
+    const HELD: u32 = abide_model::codec::FLOOR as u32;
     let mut cluster = shop().env(SETTING, HELD.to_string()).start(3).await;
     until_level(&cluster, HELD).await;
     for place in 0..3 {

@@ -1,8 +1,9 @@
 //! Data folders written by released commits. `folders/README.md` describes their content.
 
+mod clusters;
 mod level_13;
 mod level_14;
-mod level_15;
+mod peers;
 
 use std::path::Path;
 use std::process::Command;
@@ -10,33 +11,31 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use abide_storage::DataDir;
 use e2e::http::call_once;
-use e2e::{Process, Program, ranking, report, transactions, wait};
+use e2e::{Process, Program, ranking, transactions, wait};
 use serde_json::{Value, json};
 
 use crate::app;
 
-const RELEASES: [&str; 9] =
-    ["3afbe5d", "5a508b6", "de7fa5a", "fc3c317", "bd092dce", "be8915ac", "80b251e5", "ce7490c0", "be1b82d6"];
+const RELEASES: [&str; 10] = [
+    "3afbe5d", "5a508b6", "de7fa5a", "fc3c317", "bd092dce", "be8915ac", "80b251e5", "ce7490c0", "be1b82d6", "1021b54f",
+];
+/// The only release that shares a cluster with this build.
+pub(crate) const PREVIOUS: &str = RELEASES[RELEASES.len() - 1];
 
 /// Returns whether the delayed deposit still waits and the stored results still exist.
 fn is_before_20_december_2036() -> bool {
     SystemTime::now() < UNIX_EPOCH + Duration::from_secs(2_113_344_000)
 }
 
-/// Returns whether a released program has the feature level `level`, which must be at least 13.
-fn has_level(released_program: &str, level: u32) -> bool {
-    let is_of = |commit: &str| Path::new(released_program).ends_with(format!("{commit}/bank"));
-    let levels = [(level_13::RELEASE, 13), (level_14::RELEASE, 14), (level_15::RELEASE, 15)];
-    levels.into_iter().any(|(commit, highest)| is_of(commit) && level <= highest)
+/// Returns the path of `COMMIT/bank` in the folder `E2E_RELEASED`, if that exists.
+pub(crate) fn released_program(commit: &str) -> Option<String> {
+    let path = format!("{}/{commit}/bank", std::env::var("E2E_RELEASED").ok()?);
+    Path::new(&path).exists().then_some(path)
 }
 
-/// Returns the released programs `COMMIT/bank` that exist in the folder `E2E_RELEASED`.
-fn released_programs() -> Vec<String> {
-    let Ok(folder) = std::env::var("E2E_RELEASED") else {
-        report("E2E_RELEASED is not set: the released programs are not run");
-        return Vec::new();
-    };
-    RELEASES.iter().map(|commit| format!("{folder}/{commit}/bank")).filter(|path| Path::new(path).exists()).collect()
+/// Returns the ids, positions and times that were recorded with an archive.
+fn notes(archive: &Program) -> Value {
+    serde_json::from_slice(&std::fs::read(archive.path("notes.json")).unwrap()).unwrap()
 }
 
 fn format(program: &Program) -> u32 {
@@ -70,9 +69,6 @@ async fn check_content(process: &Process) {
         let sorted =
             only("/invocations?sort=newest&filter=search%3Daccount/k4+status%3Dscheduled", "invocations").await;
         assert_eq!(sorted["id"], delayed["id"]);
-        // Scripts written for `3afbe5d` read these fields.
-        assert_eq!(delayed["scheduled_at"], delayed["scheduled_start_at"]);
-        assert!(delayed["failures"] == 0 && delayed.get("version").is_some(), "{delayed}");
     }
     let service: Value = process.admin.get("/services/Account").ok().await;
     assert_eq!(service.get("version"), Some(&Value::Null), "{service}");
@@ -120,10 +116,10 @@ async fn upgrade(commit: &str, released_format: u32) {
     let mut program = unpack(commit, app("bank"));
     assert_eq!(format(&program), released_format);
     let process = program.start();
-    if commit == level_13::RELEASE {
+    if released_format == 13 {
         level_13::check_additions(&process).await;
         level_13::check_feed_continues(&process).await;
-    } else if [level_14::RELEASE, level_15::RELEASE].contains(&commit) {
+    } else if released_format >= 14 {
         level_14::check_additions(&process).await;
         level_14::check_feed_continues(&program, &process).await;
     }
@@ -131,13 +127,10 @@ async fn upgrade(commit: &str, released_format: u32) {
     wait_for_newest_level(&process).await;
     assert_eq!(process.ingress.json("/Account/gold/deposit", 100).ok::<i64>().await, 100);
     check_transactions(&process).await;
-    let level = abide_model::codec::features();
-    if level > released_format {
-        assert!(format(&program) > released_format, "released builds would open the folder and misread it");
-    }
+    assert!(format(&program) > released_format, "released builds would open the folder and misread it");
     process.stop();
 
-    for released in released_programs().into_iter().filter(|released| !has_level(released, level)) {
+    for released in RELEASES.into_iter().filter_map(released_program) {
         program.set_exe(&released);
         let ended = program.run();
         assert!(ended.code == Some(1) && ended.stderr.contains("DD004"), "{released}: {ended:?}");
@@ -194,6 +187,11 @@ async fn folder_of_be1b82d6_upgraded_keeps_its_data_and_its_paused_work() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn folder_of_1021b54f_upgraded_keeps_its_data_and_its_paused_work() {
+    upgrade(RELEASES[9], 16).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chat_of_be8915ac_upgraded_keeps_its_log_offsets_and_tokens() {
     // The inboxes expire on 25 January 2027.
     let inboxes_exist = SystemTime::now() < UNIX_EPOCH + Duration::from_secs(1_800_800_000);
@@ -231,35 +229,6 @@ async fn room_of_bd092dce_converted_to_a_log_keeps_its_messages() {
     assert_eq!(process.ingress.json("/Room/lobby/say", json!({ "from": "bob", "text": "four" })).ok::<u64>().await, 4);
     process.kill();
     assert_eq!(texts(&program.start()).await, ["one", "two", "three", "four"]);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the released programs: see folders/README.md"]
-async fn released_cluster_partly_upgraded_allows_rollback() {
-    let programs = released_programs();
-    assert!(!programs.is_empty(), "set E2E_RELEASED");
-    for released in programs {
-        let mut cluster = e2e::Cluster::start(&released, 3).await;
-        for (balance, exe) in [(1, app("bank")), (2, released.as_str())] {
-            cluster.stop(1);
-            cluster.set_exe(1, exe);
-            cluster.restart(1);
-            cluster.wait_healthy().await;
-            assert_eq!(cluster.node(1).ingress.json("/Account/gold/deposit", 1).ok::<i64>().await, balance);
-            if exe != released && !has_level(&released, 13) {
-                let transfer = transactions::transfer("gold", "silver", 1);
-                let refused = cluster.node(1).ingress.json(transactions::RUN, transfer).expect().await;
-                assert!(refused.status == 503 && refused.field("abide_code") == "AB0481", "{refused:?}");
-            }
-            for node in [cluster.node(0), cluster.node(1)] {
-                let cli = e2e::Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress);
-                for command in ["status", "cluster status", "services list", "invocations list"] {
-                    cli.ok(command);
-                }
-            }
-        }
-        cluster.end();
-    }
 }
 
 /// Those of `80b251e5` have more content, so [`level_13`] tests them.

@@ -6,10 +6,9 @@ use e2e::http::{Sent, call_once, outcome_once};
 use e2e::{Process, ranking, transactions, wait};
 use serde_json::{Value, json};
 
-use super::{RELEASES, abide, check_content, check_transactions, is_before_20_december_2036, unpack};
+use super::{abide, check_content, check_transactions, is_before_20_december_2036, unpack};
 use crate::app;
 
-pub(super) const RELEASE: &str = RELEASES[6];
 const ACCOUNTS: usize = 54;
 
 fn encoded(text: &str) -> String {

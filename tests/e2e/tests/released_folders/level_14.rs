@@ -9,17 +9,14 @@ use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
 use super::level_13::{changed_accounts, changes_after, check_desk, check_index_and_results};
-use super::{RELEASES, check_content, check_transactions, is_before_20_december_2036, unpack};
+use super::{check_content, check_transactions, is_before_20_december_2036, notes, unpack};
 use crate::app;
 
-pub(super) const RELEASE: &str = RELEASES[7];
 const ACCOUNTS: usize = 55;
 const KEY_VARIABLE: &str = "ABIDE_SNAPSHOT__KEY";
 
-/// Returns an id, a position or a time that was recorded with the archive.
 fn note(program: &Program, name: &str) -> String {
-    let notes: Value = serde_json::from_slice(&std::fs::read(program.path("notes.json")).unwrap()).unwrap();
-    notes[name].as_str().unwrap().to_owned()
+    notes(program)[name].as_str().unwrap().to_owned()
 }
 
 async fn balance(process: &Process, key: &str) -> i64 {
@@ -107,7 +104,7 @@ async fn check_chat(process: &Process) {
     assert_eq!(ingress.json("/Room/early/join", "new").ok::<u64>().await, 31);
 }
 
-pub(super) async fn check_chat_folder(release: &str) {
+async fn check_chat_folder(release: &str) {
     check_chat(&unpack(&format!("{release}-chat"), app("chat")).env("CHAT_PAGE", "127.0.0.1:0").start()).await;
 }
 
@@ -116,12 +113,11 @@ async fn order_fields(process: &Process, key: &str) -> Value {
     state["fields"].take()
 }
 
-pub(super) async fn check_flows(release: &str) {
+async fn check_flows(release: &str) {
     let program = unpack(&format!("{release}-flows"), app("trouble"));
     let process = program.start();
     let Process { ingress, admin, .. } = &process;
-    // A new invocation would return "paid 99".
-    assert_eq!(ingress.json("/Checkout/pay", 99).key("pay").ok::<String>().await, "paid 30");
+    assert_eq!(ingress.get("/restate/invocation/Checkout/pay/pay/attach").ok::<String>().await, "paid 30");
     wait_for_targets(&process, "paused", &["Mail/newsletter"]).await;
     let mail = format!("/invocations/{}", note(&program, "mail"));
     wait::until("the retried step shows its failure", || async {
@@ -141,7 +137,7 @@ pub(super) async fn check_flows(release: &str) {
     assert_eq!(order_fields(&process, "o3").await["items"], json!(["lamp", "chair", "rug", "new"]));
 }
 
-pub(super) async fn check_timers(release: &str) {
+async fn check_timers(release: &str) {
     let process = unpack(&format!("{release}-timers"), app("timers")).start();
     for key in ["fires0", "fires1"] {
         let order = wait::until(&format!("{key} is closed"), || async {
@@ -198,38 +194,38 @@ fn restore(release: &str, sample: &str, flags: &str) -> Process {
     program.start()
 }
 
-pub(super) async fn check_restored_bank(release: &str, flags: &str) {
+async fn check_restored_bank(release: &str, flags: &str) {
     let process = restore(release, "bank", flags);
     check_additions(&process).await;
     check_content(&process).await;
     check_transactions(&process).await;
 }
 
-pub(super) async fn check_restored_backups(release: &str) {
+async fn check_restored_backups(release: &str) {
     check_restored_bank(release, "").await;
     check_chat(&restore(release, "chat", "")).await;
 }
 
-pub(super) async fn check_restored_moments(release: &str) {
+async fn check_restored_moments(release: &str) {
     let archive = unpack_backup(release, "bank");
     let as_of = |moment: &str| restore(release, "bank", &format!("--as-of {}", note(&archive, moment)));
     assert_balances(&as_of("early"), &[("k9", 1), ("k1", 0)]).await;
     assert_balances(&as_of("late"), &[("k9", 40), ("k1", 10), ("gone", 0)]).await;
 }
 
-pub(super) async fn check_restored_cut(release: &str) {
+async fn check_restored_cut(release: &str) {
     let process = restore(release, "bank", "--without-log --undo-erasure all");
     assert_balances(&process, &[("k9", 90), ("k1", 10), ("gone", 9)]).await;
 }
 
-pub(super) fn check_missing_key(release: &str) {
+fn check_missing_key(release: &str) {
     let program = unpack_backup(release, "bank");
     let mut command = backup_command(&program, "cluster restore --from backup/bank --data data");
     let output = command.env_remove(KEY_VARIABLE).output().unwrap();
     assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("SN031"), "{output:?}");
 }
 
-pub(super) async fn check_replay(release: &str) {
+async fn check_replay(release: &str) {
     let program = unpack_backup(release, "bank");
     for sample in ["bank", "chat"] {
         run_on_backup(&program, &format!("snapshot ranges --from backup/{sample} --verify"));
@@ -245,52 +241,67 @@ pub(super) async fn check_replay(release: &str) {
     assert_eq!(calls, ["deposit(1)", "withdraw(1)", "deposit(90)", "withdraw(50)", "deposit(50)"], "{history}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn chat_of_ce7490c0_upgraded_keeps_its_compressed_values() {
-    check_chat_folder(RELEASE).await;
+/// Declares a module with the tests of a release's archives.
+macro_rules! archives {
+    ($module:ident, $commit:literal) => {
+        mod $module {
+            use super::*;
+
+            const RELEASE: &str = $commit;
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn chat_upgraded_keeps_its_compressed_values() {
+                check_chat_folder(RELEASE).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn desk_upgraded_keeps_its_owners_erasures_and_unique_values() {
+                check_desk(&format!("{RELEASE}-desk")).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn flows_upgraded_continue() {
+                check_flows(RELEASE).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn named_timers_upgraded_fire_unless_replaced() {
+                check_timers(RELEASE).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn backups_restored_keep_their_content() {
+                check_restored_backups(RELEASE).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn backup_restored_into_more_partitions_keeps_its_content() {
+                check_restored_bank(RELEASE, "--partitions 16").await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn backup_restored_to_a_moment_repeats_the_later_erasure() {
+                check_restored_moments(RELEASE).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn backup_restored_without_its_log_has_the_last_cut() {
+                check_restored_cut(RELEASE).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn backups_replayed_reproduce_their_hashes_and_history() {
+                check_replay(RELEASE).await;
+            }
+
+            #[test]
+            fn backup_without_its_key_is_refused() {
+                check_missing_key(RELEASE);
+            }
+        }
+    };
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn desk_of_ce7490c0_upgraded_keeps_its_owners_erasures_and_unique_values() {
-    check_desk("ce7490c0-desk").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn flows_of_ce7490c0_upgraded_continue() {
-    check_flows(RELEASE).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn named_timers_of_ce7490c0_upgraded_fire_unless_replaced() {
-    check_timers(RELEASE).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backups_of_ce7490c0_restored_keep_their_content() {
-    check_restored_backups(RELEASE).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backup_of_ce7490c0_restored_into_more_partitions_keeps_its_content() {
-    check_restored_bank(RELEASE, "--partitions 16").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backup_of_ce7490c0_restored_to_a_moment_repeats_the_later_erasure() {
-    check_restored_moments(RELEASE).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backup_of_ce7490c0_restored_without_its_log_has_the_last_cut() {
-    check_restored_cut(RELEASE).await;
-}
-
-#[test]
-fn backup_of_ce7490c0_without_its_key_is_refused() {
-    check_missing_key(RELEASE);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn backups_of_ce7490c0_replayed_reproduce_their_hashes_and_history() {
-    check_replay(RELEASE).await;
-}
+archives!(of_ce7490c0, "ce7490c0");
+archives!(of_be1b82d6, "be1b82d6");
+archives!(of_1021b54f, "1021b54f");

@@ -1,4 +1,4 @@
-//! An upgrade from real releases with a held feature level, a rollback and a second upgrade, all under load.
+//! An upgrade from the real previous release with a held feature level, a rollback and a second upgrade, all under load.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,10 +15,9 @@ use super::continuous::{moment, until_restorable};
 use super::{ABIDE, ACCOUNTS, OPENING, account, open_accounts, wait_for_transactions, wait_sum};
 use crate::app;
 use crate::ordinary_day::{level, until_level};
+use crate::released_folders::{PREVIOUS, released_program};
 
 const HOLD: &str = "ABIDE_UPGRADE__HOLD_LEVEL";
-/// The commits with a held level, and their levels.
-const RELEASES: [(&str, u32); 2] = [("ce7490c0", 14), ("be1b82d6", 15)];
 const CLIENTS: u64 = 4;
 /// The rounds that the load completes before the test goes on.
 const ROUNDS_PER_WAIT: i64 = 20;
@@ -40,30 +39,20 @@ struct Progress {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released programs: see folders/README.md"]
 async fn single_node_with_held_level_goes_back_and_forward() {
-    with_each_release(1).await;
+    go_back_and_forward(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released programs: see folders/README.md"]
 async fn cluster_with_held_level_goes_back_and_forward() {
-    with_each_release(3).await;
+    go_back_and_forward(3).await;
 }
 
-async fn with_each_release(nodes: usize) {
-    let programs = std::env::var("E2E_RELEASED").expect("E2E_RELEASED is set");
-    let mut tested = 0;
-    for (commit, released_level) in RELEASES {
-        let folder = format!("{programs}/{commit}");
-        let released = Version { bank: format!("{folder}/bank"), command: format!("{folder}/abide") };
-        if Path::new(&released.command).exists() {
-            go_back_and_forward(&released, released_level, nodes).await;
-            tested += 1;
-        }
-    }
-    assert!(tested > 0, "{programs} has the command of none of {RELEASES:?}");
-}
-
-async fn go_back_and_forward(released: &Version, released_level: u32, nodes: usize) {
+async fn go_back_and_forward(nodes: usize) {
+    let bank = released_program(PREVIOUS).expect("E2E_RELEASED has the previous release");
+    let command = Path::new(&bank).with_file_name("abide").display().to_string();
+    let released = &Version { bank, command };
+    let released_level = u32::from(abide_model::codec::FLOOR);
     let current = Version { bank: app("bank").to_owned(), command: ABIDE.to_owned() };
     let store = tempfile::tempdir().unwrap();
     let place = store.path().display().to_string();

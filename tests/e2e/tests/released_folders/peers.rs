@@ -1,0 +1,71 @@
+//! Clusters in which this build meets the programs of releases.
+
+use abide_storage::DataDir;
+use e2e::{Cli, Cluster, wait};
+
+use super::{PREVIOUS, released_program};
+use crate::app;
+
+const UPGRADE_STEP: &str = "stop all nodes, then start all with the newer release";
+
+async fn deposit(cluster: &Cluster, place: usize) -> i64 {
+    cluster.node(place).ingress.json("/Account/gold/deposit", 1).ok().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released programs: see folders/README.md"]
+async fn previous_release_partly_upgraded_allows_rollback() {
+    let released = released_program(PREVIOUS).expect("E2E_RELEASED has the previous release");
+    let mut cluster = Cluster::start(&released, 3).await;
+    for (balance, exe) in [(1, app("bank")), (2, released.as_str())] {
+        cluster.stop(1);
+        cluster.set_exe(1, exe);
+        cluster.restart(1);
+        cluster.wait_healthy().await;
+        assert_eq!(deposit(&cluster, 1).await, balance);
+        for node in [cluster.node(0), cluster.node(1)] {
+            let cli = Cli::at(env!("CARGO_BIN_EXE_e2e-abide"), &node.admin, &node.ingress);
+            for command in ["status", "cluster status", "services list", "invocations list"] {
+                cli.ok(command);
+            }
+        }
+    }
+    cluster.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released programs: see folders/README.md"]
+async fn older_release_is_refused_until_all_nodes_stop() {
+    let released = released_program("be1b82d6").expect("E2E_RELEASED has be1b82d6");
+    let mut cluster = Cluster::start(&released, 3).await;
+    assert_eq!(deposit(&cluster, 0).await, 1);
+    let identities =
+        |cluster: &Cluster| [0, 1, 2].map(|place| DataDir::peek_identity(&cluster.node(place).data()).unwrap());
+    let before = identities(&cluster);
+
+    cluster.stop(1);
+    cluster.set_exe(1, app("bank"));
+    cluster.begin(1);
+    wait::until("the new node names the upgrade step", || async {
+        let log = cluster.node(1).log();
+        if log.contains(UPGRADE_STEP) { Ok(()) } else { Err(log) }
+    })
+    .await;
+    assert_eq!(deposit(&cluster, 0).await, 2);
+    cluster.kill(1);
+    assert_eq!(identities(&cluster), before);
+
+    cluster.set_exe(1, &released);
+    cluster.restart(1);
+    cluster.wait_healthy().await;
+    assert_eq!(deposit(&cluster, 1).await, 3);
+
+    for place in 0..3 {
+        cluster.stop(place);
+        cluster.set_exe(place, app("bank"));
+    }
+    cluster.restart_at_once(&[0, 1, 2]);
+    cluster.wait_healthy().await;
+    assert_eq!(deposit(&cluster, 2).await, 4);
+    cluster.end();
+}
