@@ -4,7 +4,7 @@
 //! effects for the leader to perform. The machine uses no clock, randomness, threads, `async` or hash-order iteration.
 //! The same commands therefore produce the same bytes on every replica and after every restart.
 //!
-//! [`command`] has one file per command. `rule` holds the logic that several commands share.
+//! [`command`] has one file per command. `rule` holds the logic that several commands share, and maps it by subject.
 //!
 //! ```
 //! use abide_machine::Machine;
@@ -243,7 +243,7 @@ impl Machine {
         self.indexes.ensure_loaded(view)?;
         self.feeds.ensure_loaded(view)?;
         if self.has_away_keys.is_none() {
-            self.has_away_keys = Some(rule::away::has_keys(view)?);
+            self.has_away_keys = Some(rule::import_source::has_keys(view)?);
         }
         let mut txn = Txn::new(view, self, transition);
         command::apply(&mut txn, command)?;

@@ -1,43 +1,95 @@
 //! Rules that several commands share.
+//!
+//! A file of [`crate::command`] checks its command and then calls these rules. To follow one invocation from its
+//! request to its result, read the first subject in order. `tests/tidy` checks that the table lists every module.
+//!
+//! | subject | module | duty |
+//! |---|---|---|
+//! | invocations | [`accept`] | validates a request, detects duplicates, and queues, delays or starts it |
+//! | | [`id_reuse`] | lets another request use the id of a refused or obstructed one |
+//! | | [`caller`] | records the verified caller of an invocation |
+//! | | [`mailbox`] | queues an object's exclusive invocations, and passes its key on |
+//! | | [`start`] | makes an attempt due, and collects its input for the host |
+//! | | [`turn_record`] | commits the changes and messages of a turn |
+//! | | [`complete`] | ends an invocation, answers its waiters and frees its key |
+//! | flows | [`notify`] | appends results and signals to the journal that awaits them |
+//! | | [`signal`] | delivers signals and cancellations |
+//! | | [`promise`] | stores the promises of a workflow, and their waiters |
+//! | | [`sleeps`] | finds the pending sleeps of a journal |
+//! | | [`retries`] | wakes a flow whose steps wait for their retries |
+//! | | [`replay_boundary`] | records which journal entries the code has already handled |
+//! | messages | [`route`] | delivers a message within the partition, or puts it into the outbox |
+//! | | [`call_cycle`] | refuses a call to a key that its own call chain holds |
+//! | time | [`named_timer`] | replaces or withdraws an object's named timer |
+//! | | [`schedule`] | stores schedules, and starts their runs |
+//! | | [`expiry`] | removes expired data, and drives the work that takes several commands |
+//! | state | [`state`] | writes the fields of an object, with their version and TTL |
+//! | | [`state_size`] | limits the size of an object's state |
+//! | | [`collection`] | stores durable maps and logs |
+//! | | [`removal`] | deletes an object |
+//! | | [`erasure`] | erases keys with their history |
+//! | results | [`retained_result`] | stores a result until it expires |
+//! | | [`journal_packing`] | packs a small retained journal into its result |
+//! | | [`key_lifetime`] | ties a result to one lifetime of its key, for `authorize` |
+//! | | [`last_failure`] | keeps the failure that an outcome would hide |
+//! | | [`cancel_outcome`] | decides whether a failed flow counts as cancelled |
+//! | | [`dead_letter`] | keeps and redrives failures that have no recipient |
+//! | transactions | [`transaction_part`] | accepts and ends the parts of a transaction |
+//! | | [`prepared`] | holds a turn that has run until its commit or abort is decided |
+//! | | [`postpone`] | retries a turn or a transaction that meets an obstacle |
+//! | | [`transaction_order`] | keeps sent transactions in order while one is postponed |
+//! | | [`unique_claim`] | reserves and releases the values of unique fields |
+//! | shared limits | [`limit`] | keeps a limit's queue and holders, in the limit's partition |
+//! | | [`permit`] | requests and returns permits, in the invocation's partition |
+//! | derived data | [`index`] | keeps the rows of indexes equal to the state |
+//! | | [`feed`] | orders the rows of feeds by their last change |
+//! | | [`listing`] | indexes and counts invocations by status |
+//! | | [`trace`] | reports the spans of sampled invocations |
+//! | operators | [`control`] | cancels, kills, pauses, resumes, restarts, reschedules and purges invocations |
+//! | | [`edit`] | edits or restores an object's state |
+//! | | [`import_source`] | keeps work off the keys that an import has left on its source |
+//! | | [`receipt`] | applies an order with an idempotency key once |
+//! | | [`new_id`] | checks the id that a restart or a redrive assigns |
+//! | | [`refusal`] | builds the answer to a refused order |
+//! | leader changes | [`takeover`] | finds the work that the previous leader left |
+//! | | [`lease`] | lets a draining attempt finish on the previous leader |
+//! | | [`deploy_wakeup`] | wakes the invocations that new code may unblock |
 
 pub(crate) mod accept;
-pub(crate) mod away;
+pub(crate) mod call_cycle;
 pub(crate) mod caller;
-pub(crate) mod cancelled;
-pub(crate) mod claim;
+pub(crate) mod cancel_outcome;
 pub(crate) mod collection;
 pub(crate) mod complete;
 pub(crate) mod control;
-pub(crate) mod cycle;
+pub(crate) mod dead_letter;
+pub(crate) mod deploy_wakeup;
 pub(crate) mod edit;
 pub(crate) mod erasure;
 pub(crate) mod expiry;
 pub(crate) mod feed;
-pub(crate) mod fresh;
-pub(crate) mod handled;
+pub(crate) mod id_reuse;
+pub(crate) mod import_source;
 pub(crate) mod index;
+pub(crate) mod journal_packing;
+pub(crate) mod key_lifetime;
 pub(crate) mod last_failure;
 pub(crate) mod lease;
-pub(crate) mod letter;
-pub(crate) mod life;
 pub(crate) mod limit;
-pub(crate) mod line;
 pub(crate) mod listing;
 pub(crate) mod mailbox;
 pub(crate) mod named_timer;
+pub(crate) mod new_id;
 pub(crate) mod notify;
-pub(crate) mod packing;
-pub(crate) mod part;
 pub(crate) mod permit;
 pub(crate) mod postpone;
 pub(crate) mod prepared;
 pub(crate) mod promise;
 pub(crate) mod receipt;
-pub(crate) mod record;
 pub(crate) mod refusal;
-pub(crate) mod refused;
 pub(crate) mod removal;
-pub(crate) mod retained;
+pub(crate) mod replay_boundary;
+pub(crate) mod retained_result;
 pub(crate) mod retries;
 pub(crate) mod route;
 pub(crate) mod schedule;
@@ -48,4 +100,7 @@ pub(crate) mod state;
 pub(crate) mod state_size;
 pub(crate) mod takeover;
 pub(crate) mod trace;
-pub(crate) mod waiters;
+pub(crate) mod transaction_order;
+pub(crate) mod transaction_part;
+pub(crate) mod turn_record;
+pub(crate) mod unique_claim;

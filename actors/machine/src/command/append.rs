@@ -26,7 +26,7 @@ use prost::Message as _;
 use crate::decoded::{DecodedFlow, StepEntry};
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::index::unique;
-use crate::rule::{accept, cancelled, complete, erasure, named_timer, notify, removal, signal, start, trace};
+use crate::rule::{accept, cancel_outcome, complete, erasure, named_timer, notify, removal, signal, start, trace};
 use crate::txn::Txn;
 
 /// The attempt whose append is being applied.
@@ -103,12 +103,12 @@ pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> 
     if txn.has_level(level::AUTHORIZATION) {
         let needs_life = append.owner.as_ref().is_some_and(|owner| owner.needs_life);
         crate::rule::caller::update_owner(&mut attempt.row, append.owner);
-        if attempt.row.standby.is_some() && !crate::rule::refused::has_no_effects(&attempt.row) {
+        if attempt.row.standby.is_some() && !crate::rule::id_reuse::has_no_effects(&attempt.row) {
             attempt.row.standby = None;
         }
         if let Some(owner) = &mut attempt.row.owner {
-            crate::rule::life::bind(txn, id, attempt.row.target.as_ref(), owner)?;
-            crate::rule::life::check_signal(owner, attempt.row.signal_life);
+            crate::rule::key_lifetime::bind(txn, id, attempt.row.target.as_ref(), owner)?;
+            crate::rule::key_lifetime::check_signal(owner, attempt.row.signal_life);
             // The attempt has run no code, because it may have loaded an earlier life.
             if needs_life && owner.is_trusted && !exclusive && !names_code && append.messages.is_empty() {
                 trace::end_attempt(txn, id, &mut attempt.row, SpanOutcome::Suspended);
@@ -276,7 +276,7 @@ fn end(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, removed: Removal) -> R
         None => Outcome::failure(Failure::new(500, "the handler ended without an output")),
     };
     let mut outcome = quota::with_reason(txn, &attempt.row, outcome);
-    cancelled::mark(txn, attempt.id, &attempt.row, &mut outcome)?;
+    cancel_outcome::mark(txn, attempt.id, &attempt.row, &mut outcome)?;
     // The error of a timeout names no cause, and the flow may leave no record.
     if let Some(step) = attempt.row.retries.as_ref().and_then(|retries| retries.steps.first()) {
         let warning = RuleWarning::AbandonedStep { flow: attempt.id, error: step.message.clone() };

@@ -34,7 +34,10 @@ use abide_model::view::ReadError;
 use crate::rule::accept::{self, First};
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::control::kept;
-use crate::rule::{complete, erasure, handled, line, mailbox, part, permit, postpone, retries, start, trace};
+use crate::rule::{
+    complete, erasure, mailbox, permit, postpone, replay_boundary, retries, start, trace, transaction_order,
+    transaction_part,
+};
 use crate::txn::Txn;
 
 pub(super) fn apply(txn: &mut Txn<'_>, request: u64, failed: AttemptFailed) -> Result<(), ReadError> {
@@ -68,10 +71,10 @@ pub(super) fn apply(txn: &mut Txn<'_>, request: u64, failed: AttemptFailed) -> R
     if !is_current(txn, &row, &failed, accepted_here)? {
         return offer_overtaken(txn, id, &row, &failed);
     }
-    if line::must_wait(txn, id, &row)? {
-        return line::park(txn, id, row);
+    if transaction_order::must_wait(txn, id, &row)? {
+        return transaction_order::park(txn, id, row);
     }
-    if part::of(&row).is_some() {
+    if transaction_part::of(&row).is_some() {
         let obstacle = failed.uncounted.then_some(Obstacle::MissingCode);
         return postpone::or_fail(txn, id, &row, failed.failure.unwrap_or_default(), obstacle);
     }
@@ -107,14 +110,14 @@ pub(super) fn apply(txn: &mut Txn<'_>, request: u64, failed: AttemptFailed) -> R
         let awaited = wake.awaiting.completions.clone();
         let seen = wake.seen;
         if waits_for_step {
-            handled::record_seen(txn, id, &mut row, seen)?;
+            replay_boundary::record_seen(txn, id, &mut row, seen)?;
         }
         permit::release_steps(txn, id, &mut row, |claim| !awaited.contains(&claim.request.completion));
         start::start(txn, id, &mut row);
         return Ok(());
     }
     if waits_for_step {
-        handled::record_all(txn, &mut row);
+        replay_boundary::record_all(txn, &mut row);
     }
     match failed.next {
         Some(Next::RetryAfter(ms)) => {
@@ -169,7 +172,7 @@ fn record(
 /// A part that has run before the report arrives is not held, because its successor may have committed.
 fn is_held_part(txn: &Txn<'_>, row: &InvocationRow, failed: &AttemptFailed) -> bool {
     txn.has_level(level::HELD_PARTS)
-        && part::of(row).is_some_and(|part| !part.is_first())
+        && transaction_part::of(row).is_some_and(|part| !part.is_first())
         && matches!(row.status, Some(Status::Queued(_)))
         && row.is_incarnation(failed.incarnation)
         && failed.uncounted

@@ -12,7 +12,8 @@ use abide_model::view::{ReadError, View as _};
 
 use crate::rule::sleeps::slept;
 use crate::rule::{
-    accept, erasure, expiry, lease, notify, part, postpone, retained, retries, schedule, start, takeover, trace,
+    accept, erasure, expiry, lease, notify, postpone, retained_result, retries, schedule, start, takeover, trace,
+    transaction_part,
 };
 use crate::txn::Txn;
 
@@ -57,7 +58,7 @@ fn fire(txn: &mut Txn<'_>, timer: TimerKey) -> Result<(), ReadError> {
     }
     if timer.kind == TimerKind::Expire {
         if let Some(row) = txn.get::<Completions>(&id)?.filter(|row| row.expires_at == timer.due.0) {
-            retained::remove(txn, id)?;
+            retained_result::remove(txn, id)?;
             erasure::results::on_removed(txn, id, row.target.as_ref())?;
         }
         return Ok(());
@@ -78,7 +79,7 @@ fn fire(txn: &mut Txn<'_>, timer: TimerKey) -> Result<(), ReadError> {
             retries::mark_due(&mut row);
             postpone::retry(txn, id, &mut row)
         }
-        TimerKind::KeyWait => part::end_wait(txn, id, &row),
+        TimerKind::KeyWait => transaction_part::end_wait(txn, id, &row),
         TimerKind::Lease => lease::on_timer(txn, timer, &mut row),
         TimerKind::Wake => {
             row.open_sleeps = row.open_sleeps.saturating_sub(1);

@@ -1,4 +1,4 @@
-//! Applies the items of an import. [`crate::rule::away`] holds the work for keys that are still on the source.
+//! Applies the items of an import. [`crate::rule::import_source`] holds the work for keys that are still on the source.
 //!
 //! | item | meets | result |
 //! |---|---|---|
@@ -27,7 +27,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use crate::rule::complete::{self, EndCause, Record};
-use crate::rule::{accept, away, erasure, promise, refusal, retained, route, signal, start, state};
+use crate::rule::{accept, erasure, import_source, promise, refusal, retained_result, route, signal, start, state};
 use crate::txn::Txn;
 
 /// The [`StateVersion::writer`] of imported state. No activation has it, because terms start at 1.
@@ -60,7 +60,7 @@ fn carry_out(txn: &mut Txn<'_>, action: ImportAction) -> Result<Answer, ReadErro
             promise::complete(txn, &(object.into(), name), run, result)?;
         }
         ImportAction::Promise(_) => return Ok(refusal::invalid("the promise has no result")),
-        ImportAction::Open(object) => away::open(txn, &object.into())?,
+        ImportAction::Open(object) => import_source::open(txn, &object.into())?,
         ImportAction::Signal(imported) => deliver(txn, *imported)?,
         ImportAction::Cancel(id) => cancel(txn, id)?,
         ImportAction::Detach(id) => {
@@ -133,7 +133,7 @@ fn write_fields(txn: &mut Txn<'_>, ImportedFields { object, changes }: ImportedF
     if let Some(text) = state::excess(&changes, txn.sizes()) {
         return Ok(refusal::invalid(format!("{object}: {text}")));
     }
-    if away::mark(txn, &object)?.is_some_and(|mark| mark.is_copied) {
+    if import_source::mark(txn, &object)?.is_some_and(|mark| mark.is_copied) {
         return Ok(Answer::Done);
     }
     let mut row = txn.get::<Objects>(&object)?.unwrap_or_default();
@@ -180,7 +180,7 @@ fn store_result(txn: &mut Txn<'_>, result: ImportedResult) -> Result<Answer, Rea
         retention_ms,
         ..CompletionRow::default()
     };
-    retained::insert(txn, id, &row);
+    retained_result::insert(txn, id, &row);
     erasure::results::on_retained(txn, id, &target);
     Ok(Answer::Done)
 }
@@ -237,7 +237,7 @@ fn accept_call(txn: &mut Txn<'_>, call: &ImportedCall) -> Result<Answer, ReadErr
     }
     link(txn, id, new_link(call), LinkKind::Copied);
     if let Some(object) = target.object() {
-        away::note_copied(txn, object)?;
+        import_source::note_copied(txn, object)?;
     }
     // A held call takes the place that it has in the queue of the source.
     let mut row = match stored.filter(|row| row.absence() == Absence::Held) {
@@ -253,7 +253,7 @@ fn accept_call(txn: &mut Txn<'_>, call: &ImportedCall) -> Result<Answer, ReadErr
         start::set_timer(txn, TimerKey::start(due, id));
     } else {
         txn.put::<Invocations>(&id, &row);
-        away::admit(txn, id, &mut row)?;
+        import_source::admit(txn, id, &mut row)?;
     }
     Ok(Answer::Done)
 }
@@ -275,7 +275,7 @@ fn add_placeholder(txn: &mut Txn<'_>, call: &ImportedCall) -> Result<Answer, Rea
         return Ok(in_use(id));
     }
     if let Some(object) = target.object()
-        && away::mark(txn, &object)?.is_none()
+        && import_source::mark(txn, &object)?.is_none()
     {
         let row = txn.get::<Objects>(&object)?;
         if row.as_ref().is_some_and(|row| has_own_state(row) || !row.is_idle()) {

@@ -14,7 +14,7 @@ use abide_model::subscription::Ingest;
 use abide_model::table::Sources;
 use abide_model::view::ReadError;
 
-use crate::rule::{letter, refusal, route};
+use crate::rule::{dead_letter, refusal, route};
 use crate::txn::Txn;
 
 pub(super) fn apply(txn: &mut Txn<'_>, request: u64, ingest: Ingest) -> Result<(), ReadError> {
@@ -42,7 +42,7 @@ fn carry_out(txn: &mut Txn<'_>, ingest: Ingest) -> Result<Answer, ReadError> {
         route::send(txn, OutboxBody::Invoke(Box::new(invoke)))?;
     }
     for record in rejected {
-        letter::leave_refused(txn, &record.invoke, &record.failure)?;
+        dead_letter::leave_refused(txn, &record.invoke, &record.failure)?;
     }
     Ok(Answer::Done)
 }

@@ -7,7 +7,7 @@ use abide_model::table::{ActiveBuilds, Direction, Outbox, Sequences, Table, Time
 use abide_model::view::{ReadError, View as _};
 use prost::Message as _;
 
-use crate::rule::{expiry, takeover, waiters};
+use crate::rule::{deploy_wakeup, expiry, takeover};
 use crate::txn::Txn;
 
 /// Maximum messages that the command reads from the outbox, besides the first one for each target.
@@ -23,7 +23,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, build: Option<u64>) -> Result<(), ReadErr
         return Ok(());
     }
     takeover::begin(txn)?;
-    waiters::wake_all(txn)?;
+    deploy_wakeup::wake_all(txn)?;
     ship_outbox(txn)?;
     let (from, to) = Timers::whole();
     if let Some((key, _)) = txn.view_before().first::<Timers>(&from, &to)? {

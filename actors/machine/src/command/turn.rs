@@ -11,7 +11,7 @@
 //! | any other direct turn | the request enters the mailbox and runs again; the activation is invalid |
 //! | queued turn that holds the key, on the applied state | changes, messages and outcome take effect |
 //! | such a turn, direct or queued, with a later part or a new unique value | it is [`prepared`]; the activation is invalid |
-//! | such a turn that would overtake a postponed transaction | dropped; see [`line`](mod@line) |
+//! | such a turn that would overtake a postponed transaction | dropped; see [`transaction_order`] |
 //! | any other queued turn | dropped; the invocation keeps its place in the mailbox |
 //! | turn of a key that is being erased | dropped; a direct one is held and runs again, and an earlier one is erased |
 //! | direct shared turn that names an outdated state | dropped; it runs again |
@@ -32,8 +32,8 @@ use crate::rule::accept::{self, First};
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::index::unique;
 use crate::rule::{
-    away, caller, collection, complete, erasure, line, mailbox, part, postpone, prepared, record, removal, state,
-    state_size,
+    caller, collection, complete, erasure, import_source, mailbox, postpone, prepared, removal, state, state_size,
+    transaction_order, transaction_part, turn_record,
 };
 use crate::txn::Txn;
 
@@ -103,7 +103,7 @@ fn direct(txn: &mut Txn<'_>, request: u64, id: InvocationId, invoke: Invoke, tur
     let ran_in_order = state.as_ref().is_none_or(|state| state.is_idle() && turn.base == Some(state.version()));
     if !(is_due_turn && ran_in_order)
         || erasure::is_active(txn, target)
-        || away::is_away(txn, target)?
+        || import_source::is_away(txn, target)?
         || is_outdated_read(txn, target, &turn)?
     {
         // Before the Enqueued effect, so that the host does not run it on the invalid state.
@@ -121,7 +121,7 @@ fn direct(txn: &mut Txn<'_>, request: u64, id: InvocationId, invoke: Invoke, tur
         reject(txn, object, &turn);
         return complete::complete_at_once(txn, id, invoke, Outcome::failure(failure));
     }
-    record::commit(txn, id, object.as_ref().zip(state), &turn, invoke.state_ttl_ms, caller::of(txn, &invoke))?;
+    turn_record::commit(txn, id, object.as_ref().zip(state), &turn, invoke.state_ttl_ms, caller::of(txn, &invoke))?;
     if let Some(removed) = turn.removal {
         removal::carry_out(txn, id, target, *removed)?;
     }
@@ -158,13 +158,13 @@ fn from_mailbox(txn: &mut Txn<'_>, id: InvocationId, turn: Turn) -> Result<(), R
         reject(txn, object, &turn);
         return Ok(());
     }
-    if line::must_wait(txn, id, &row)? {
+    if transaction_order::must_wait(txn, id, &row)? {
         reject(txn, object, &turn);
-        return line::park(txn, id, row);
+        return transaction_order::park(txn, id, row);
     }
     let failure = excess(&turn, txn.sizes())
         .or(state_excess(txn, object.as_ref().zip(state.as_ref()), &turn)?)
-        .or_else(|| part::excess(&row, turn.outcome.as_ref()));
+        .or_else(|| transaction_part::excess(&row, turn.outcome.as_ref()));
     if let Some(failure) = failure {
         // A retry would exceed the limit again, so the invocation fails.
         reject(txn, object, &turn);
@@ -178,7 +178,7 @@ fn from_mailbox(txn: &mut Txn<'_>, id: InvocationId, turn: Turn) -> Result<(), R
         Some(object) if !turn.unique.is_empty() => unique::reservations(txn, object, &turn)?,
         _ => Vec::new(),
     };
-    let has_successor = part::of(&row).is_some_and(|part| !part.later.is_empty());
+    let has_successor = transaction_part::of(&row).is_some_and(|part| !part.later.is_empty());
     if (has_successor || !reservations.is_empty()) && !turn.outcome.as_ref().is_some_and(Outcome::is_failure) {
         reject(txn, object, &turn);
         if let Some(failure) = unique::refuse_unchecked(txn, &reservations) {
@@ -186,11 +186,11 @@ fn from_mailbox(txn: &mut Txn<'_>, id: InvocationId, turn: Turn) -> Result<(), R
         }
         return prepared::begin(txn, id, row, turn, reservations);
     }
-    record::commit(txn, id, object.as_ref().zip(state), &turn, row.state_ttl_ms, &row.caller)?;
+    turn_record::commit(txn, id, object.as_ref().zip(state), &turn, row.state_ttl_ms, &row.caller)?;
     if let (Some(removed), Some(target)) = (turn.removal, &row.target) {
         removal::carry_out(txn, id, target, *removed)?;
     }
-    let outcome = part::with_results(&row, turn.outcome.unwrap_or_default(), &Bytes::new());
+    let outcome = transaction_part::with_results(&row, turn.outcome.unwrap_or_default(), &Bytes::new());
     complete::complete(txn, id, &row, outcome, EndCause::Turn, Record::Retained)
 }
 

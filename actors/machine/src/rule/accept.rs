@@ -13,7 +13,7 @@
 //! | a [`named_timer`] | replaces the earlier one of its name |
 //! | delayed | scheduled until a timer starts it |
 //! | its key is being erased | held until the erasure ends |
-//! | its key is on the source of an import | see [`away`] |
+//! | its key is on the source of an import | see [`import_source`] |
 //! | a state edit that need not queue | applied by [`super::edit`] |
 //! | exclusive | takes the last place of its class in the object's mailbox |
 //! | exclusive, with a full mailbox | refused, unless its sender has committed it |
@@ -34,7 +34,10 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::{away, edit, erasure, letter, line, mailbox, named_timer, notify, part, start, trace};
+use super::{
+    dead_letter, edit, erasure, import_source, mailbox, named_timer, notify, start, trace, transaction_order,
+    transaction_part,
+};
 use crate::txn::Txn;
 
 /// The failure of a second call of a workflow's `run`.
@@ -82,7 +85,7 @@ fn accept_with(
     if answer_if_known(txn, request, id, &invoke)? {
         return Ok(());
     }
-    let is_away = away::is_away(txn, &target)?;
+    let is_away = import_source::is_away(txn, &target)?;
     if is_away && request != 0 {
         return refuse(txn, request, &invoke, abide_model::import::refusal("the key"));
     }
@@ -99,7 +102,7 @@ fn accept_with(
     if invoke.is_timer {
         named_timer::set(txn, id, &target, invoke.idempotency_key.as_deref())?;
     }
-    part::store_later(txn, id, &target, &invoke.parts);
+    transaction_part::store_later(txn, id, &target, &invoke.parts);
     let is_flow = target.form() == Form::Flow && target.part.is_none();
     if is_flow && !is_delayed && first == First::Due && !is_away && !erasure::is_active(txn, &target) {
         return accept_flow(txn, id, invoke, target);
@@ -128,7 +131,11 @@ fn accept_with(
     }
     // An insert lets the overlay drop the row if the invocation ends before the next checkpoint.
     txn.insert::<Invocations>(&id, &row);
-    if work.target.part.is_some() { part::admit(txn, id, &mut row, work) } else { admit(txn, id, &mut row, work) }
+    if work.target.part.is_some() {
+        transaction_part::admit(txn, id, &mut row, work)
+    } else {
+        admit(txn, id, &mut row, work)
+    }
 }
 
 /// Queues or starts a flow that is due. Its row is encoded once, and stays decoded for the first attempt.
@@ -165,7 +172,11 @@ fn first_work(id: InvocationId, invoke: Invoke, target: Target, row: &Invocation
 
 /// Queues or starts an accepted invocation, or holds it for an erasure or an import.
 pub(crate) fn admit(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow, work: Work) -> Result<(), ReadError> {
-    if away::hold(txn, id, row)? || erasure::hold(txn, id, row)? { Ok(()) } else { queue_or_start(txn, id, row, work) }
+    if import_source::hold(txn, id, row)? || erasure::hold(txn, id, row)? {
+        Ok(())
+    } else {
+        queue_or_start(txn, id, row, work)
+    }
 }
 
 pub(crate) fn queue_or_start(
@@ -206,7 +217,7 @@ pub(crate) fn validate<'i>(
         return Err(invalid("the input is longer than allowed"));
     }
     if let Some(link) = &target.part {
-        part::validate(invoke, target, link)?;
+        transaction_part::validate(invoke, target, link)?;
     }
     if target.form() == Form::Edit {
         if edit::object(target).is_none() {
@@ -252,13 +263,13 @@ pub(crate) fn answer_if_known(
         return Ok(true);
     }
     // Even a request that retains nothing needs this lookup, because its rows would replace a retained journal.
-    let stored = super::refused::result_for(txn, id, invoke)?;
+    let stored = super::id_reuse::result_for(txn, id, invoke)?;
     if is_second_run(txn, id, invoke)? {
         let failure = Failure::new(ALREADY_INVOKED, "the workflow method was already invoked");
         return refuse(txn, request, invoke, failure).map(|()| true);
     }
     if let Some(row) = stored {
-        if let Some(failure) = part::refuse_reordered(invoke, row.target.as_ref()) {
+        if let Some(failure) = transaction_part::refuse_reordered(invoke, row.target.as_ref()) {
             return refuse(txn, request, invoke, failure).map(|()| true);
         }
         trace::duplicate(txn, invoke, row.trace.as_deref());
@@ -274,7 +285,7 @@ pub(crate) fn answer_if_known(
         return Ok(true);
     }
     if let Some(mut row) = txn.get::<Invocations>(&id)? {
-        if let Some(failure) = part::refuse_reordered(invoke, row.target.as_ref()) {
+        if let Some(failure) = transaction_part::refuse_reordered(invoke, row.target.as_ref()) {
             return refuse(txn, request, invoke, failure).map(|()| true);
         }
         trace::duplicate(txn, invoke, row.trace.as_deref());
@@ -287,7 +298,7 @@ pub(crate) fn answer_if_known(
         if let Some(sink) = &invoke.sink {
             notify::wait(txn, id, &mut row, sink.clone())?;
         }
-        super::refused::keep_standby(txn, id, row, invoke)?;
+        super::id_reuse::keep_standby(txn, id, row, invoke)?;
         return Ok(true);
     }
     Ok(false)
@@ -380,7 +391,7 @@ pub(crate) fn mailbox_full(txn: &mut Txn<'_>, target: &Target) -> Result<Option<
     let mut state = txn.get::<Objects>(&object)?.unwrap_or_default();
     let limit = txn.quotas.mailbox;
     if state.queued() < limit {
-        return line::refuse_if_full(txn, target);
+        return transaction_order::refuse_if_full(txn, target);
     }
     // The mailbox may have filled before an upgrade, or under a higher limit.
     if !state.crowded && txn.has_quotas() {
@@ -398,7 +409,7 @@ pub(crate) fn refuse(txn: &mut Txn<'_>, request: u64, invoke: &Invoke, failure: 
     }
     if request == 0 && invoke.sink.is_none() {
         // The sender has committed and receives no answer, so the message must be kept.
-        letter::leave_refused(txn, invoke, &failure)?;
+        dead_letter::leave_refused(txn, invoke, &failure)?;
     }
     txn.emit(Effect::Answered { request, answer: Answer::Refused(failure) });
     Ok(())

@@ -12,10 +12,11 @@ use abide_model::table::{
 };
 use abide_model::view::ReadError;
 
-use super::packing::{self, RetainedJournal};
+use super::journal_packing::{self, RetainedJournal};
 use super::sleeps::OpenSleeps;
 use super::{
-    collection, edit, erasure, expiry, letter, mailbox, named_timer, notify, part, permit, prepared, retained, trace,
+    collection, dead_letter, edit, erasure, expiry, mailbox, named_timer, notify, permit, prepared, retained_result,
+    trace, transaction_part,
 };
 use crate::txn::Txn;
 
@@ -56,7 +57,7 @@ pub(crate) fn complete(
     if let (Some(object), Some(place)) = (row.target.as_ref().and_then(Target::exclusive_object), mailbox::place(row)) {
         mailbox::leave(txn, &object, place, cause == EndCause::Turn)?;
     }
-    super::line::leave(txn, id, row)
+    super::transaction_order::leave(txn, id, row)
 }
 
 /// Like [`complete`], but keeps the mailbox slot.
@@ -73,12 +74,12 @@ pub(crate) fn end(
     }
     let mut sinks = &row.sinks[..];
     if let Some(owner) = &mut outcome.owner {
-        super::life::bind_result(txn, id, row, owner)?;
-        if row.standby.is_some() && super::refused::resend(txn, row, &outcome)? {
+        super::key_lifetime::bind_result(txn, id, row, owner)?;
+        if row.standby.is_some() && super::id_reuse::resend(txn, row, &outcome)? {
             sinks = &[];
         }
     }
-    part::name_in_failure(row, &mut outcome, cause);
+    transaction_part::name_in_failure(row, &mut outcome, cause);
     forget_timers(txn, id, row)?;
     if row.is_timer {
         named_timer::forget(txn, id, row)?;
@@ -92,8 +93,8 @@ pub(crate) fn end(
     trace::end(txn, id, row, (&outcome).into());
     let last_failure = super::last_failure::of(txn, row, &outcome);
     // A dead letter copies the input, so it must precede the removal of the journal.
-    letter::leave(txn, id, row, &outcome, last_failure.as_deref(), cause)?;
-    part::forget(txn, id, row)?;
+    dead_letter::leave(txn, id, row, &outcome, last_failure.as_deref(), cause)?;
+    transaction_part::forget(txn, id, row)?;
     prepared::forget(txn, id, row)?;
     let is_retained = record == Record::Retained && !erasure::results::is_erased(txn, id, row.target.as_ref())?;
     let keeps_journal = is_retained && row.journal_retention_ms > 0;
@@ -110,7 +111,7 @@ pub(crate) fn end(
     }
     let target = row.target.clone().unwrap_or_default();
     if is_retained {
-        let journal = if keeps_journal { packing::pack(txn, id, row)? } else { RetainedJournal::default() };
+        let journal = if keeps_journal { journal_packing::pack(txn, id, row)? } else { RetainedJournal::default() };
         retain(txn, id, &target, row, &outcome, journal, last_failure.as_deref());
     }
     for sink in sinks {
@@ -173,7 +174,7 @@ pub(crate) fn complete_at_once(
 ) -> Result<(), ReadError> {
     let target = invoke.target.as_ref().expect("the request was validated");
     if let Some(owner) = &mut outcome.owner {
-        super::life::bind(txn, id, Some(target), owner)?;
+        super::key_lifetime::bind(txn, id, Some(target), owner)?;
     }
     let mut row = InvocationRow::accepted(&invoke, txn.now());
     if row.retention_ms > 0 || row.journal_retention_ms > 0 {
@@ -184,7 +185,7 @@ pub(crate) fn complete_at_once(
     if row.trace.is_some() {
         trace::end_at_once(txn, &invoke, (&outcome).into());
     }
-    letter::leave_at_once(txn, id, &row, &invoke, &outcome)?;
+    dead_letter::leave_at_once(txn, id, &row, &invoke, &outcome)?;
     let journal = if row.journal_retention_ms > 0 && txn.has_level(level::DIRECT_TURN_JOURNALS) {
         let value = Some(Value { content: invoke.input.clone() });
         let mut input = Input { headers: invoke.headers.clone(), value, ..Input::default() };
@@ -192,7 +193,7 @@ pub(crate) fn complete_at_once(
             remove_credentials(txn, &mut input);
         }
         let entry = JournalRow::new(RawMessage::new(Code::INPUT, &input), txn.now());
-        packing::retain_input(txn, id, entry)
+        journal_packing::retain_input(txn, id, entry)
     } else {
         RetainedJournal::default()
     };
@@ -235,7 +236,7 @@ fn retain(
         last_failure: last_failure.cloned().map(Box::new),
         ..row.completion(Some(target.clone()), outcome.clone(), txn.now())
     };
-    retained::insert(txn, id, &record);
+    retained_result::insert(txn, id, &record);
     erasure::results::on_retained(txn, id, target);
     if journal_goes_first {
         expiry::set(txn, ExpiryKey { due: journal_expires_at, what: Expiry::Journal(id) });

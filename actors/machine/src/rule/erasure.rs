@@ -53,7 +53,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
-use super::{part, prepared, refusal, removal, route};
+use super::{prepared, refusal, removal, route, transaction_part};
 use crate::txn::Txn;
 use index::Fence;
 pub use index::{ErasureIndex, SavedSender};
@@ -158,7 +158,7 @@ fn begin(txn: &mut Txn<'_>, erasure: Erasure, spread: Bytes) -> Result<Option<u6
     let number = txn.next_incarnation();
     let active = ActiveErasureRow { erasure, spread, ..ActiveErasureRow::default() };
     let keys = &active.erasure.keys;
-    super::away::erase(txn, keys)?;
+    super::import_source::erase(txn, keys)?;
     let mut record = ErasureRow { service: keys.service.clone(), ..ErasureRow::default() };
     if txn.has_level(level::COMPLETE_ERASURES) && may_have_keys(txn.partition(), txn.partitions(), keys) {
         record.facts = Some(facts(txn, id, keys));
@@ -231,7 +231,7 @@ fn covering_later_part(txn: &Txn<'_>, row: &InvocationRow) -> Option<Fence> {
     if txn.erasures.is_empty() || !txn.has_level(level::COMPLETE_ERASURES) {
         return None;
     }
-    let is_waiting = part::of(row).is_some_and(|part| part.is_first()) && !row.is_prepared();
+    let is_waiting = transaction_part::of(row).is_some_and(|part| part.is_first()) && !row.is_prepared();
     let target = row.target.as_ref().filter(|_| row.has_failures || is_waiting)?;
     let mut fences = target.later_parts().iter().flat_map(|part| txn.erasures.of_key(&part.service, &part.key));
     fences.find(|fence| row.incarnation < fence.number)

@@ -26,7 +26,7 @@ use abide_model::table::{
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
-use super::{collection, erasure, feed, limit, promise, retained, state, waiters};
+use super::{collection, deploy_wakeup, erasure, feed, limit, promise, retained_result, state};
 use crate::txn::Txn;
 
 /// The number of waiting entries at which a pause ends. Calls wait while the command reads their results.
@@ -188,7 +188,7 @@ fn forget(txn: &mut Txn<'_>, key: &ExpiryKey) -> Result<usize, ReadError> {
         Expiry::Journal(id) => match txn.get_for_change::<Completions>(id)? {
             Some(row) if row.journal_expires_at == key.due.0 => {
                 let rows = drop_retained_rows(txn, *id, &row);
-                retained::update(txn, *id, &row.without_journal())?;
+                retained_result::update(txn, *id, &row.without_journal())?;
                 Ok(rows)
             }
             _ => Ok(0),
@@ -200,7 +200,7 @@ fn forget(txn: &mut Txn<'_>, key: &ExpiryKey) -> Result<usize, ReadError> {
         }
         Expiry::Entries(range) => collection::sweep(txn, range),
         Expiry::Permit(id, number) => limit::cooled(txn, id, *number).map(|()| 1),
-        Expiry::Waiters(first) => waiters::wake_from(txn, *first),
+        Expiry::Waiters(first) => deploy_wakeup::wake_from(txn, *first),
         Expiry::Erasure { number, .. } => erasure::chunk::proceed(txn, *number),
         Expiry::ErasureRecord(id) => {
             txn.delete::<Erasures>(id);
@@ -231,7 +231,7 @@ pub(crate) fn forget_completion(txn: &mut Txn<'_>, id: InvocationId, row: &Compl
             txn.emit(Effect::StateChanged { object: workflow });
         }
     }
-    retained::remove(txn, id)?;
+    retained_result::remove(txn, id)?;
     erasure::results::on_removed(txn, id, row.target.as_ref())?;
     Ok(rows + 1)
 }
@@ -247,7 +247,7 @@ pub(crate) fn drop_journal_and_expiries(
         let what = Expiry::Journal(id);
         txn.delete::<Expiries>(&ExpiryKey { due: Millis(row.journal_expires_at), what });
     }
-    retained::cancel_expiry(txn, id, row)?;
+    retained_result::cancel_expiry(txn, id, row)?;
     Ok(rows)
 }
 
@@ -256,7 +256,7 @@ fn postpone(txn: &mut Txn<'_>, id: InvocationId, row: &CompletionRow) -> Result<
     // The new entry needs a different key, because the caller removes the old one.
     let due = if row.expires_at == txn.now().0 { txn.now().plus(1) } else { txn.now() };
     let record = CompletionRow { expires_at: due.0, ..row.clone().without_journal() };
-    retained::postpone(txn, id, &record)
+    retained_result::postpone(txn, id, &record)
 }
 
 /// Removes the rows of a retained journal, and returns their number. A packed journal has none.

@@ -8,7 +8,7 @@
 //!
 //! A later part ends, and passes the obstacle to its predecessor. The first part backs off outside of its mailbox, so
 //! a postponed transaction holds no key. Any other turn keeps its key, so the requests of its object keep their order.
-//! Sent transactions keep theirs in a [`line`](mod@line).
+//! [`transaction_order`] keeps the order of sent transactions.
 
 use std::ops::RangeInclusive;
 
@@ -24,7 +24,7 @@ use abide_model::transaction::{DEADLOCK_NOTE, Obstacle, PartAddress};
 use abide_model::view::ReadError;
 
 use super::complete::{self, EndCause, Record};
-use super::{cycle, erasure, line, mailbox, part, prepared, refused, start, trace};
+use super::{call_cycle, erasure, id_reuse, mailbox, prepared, start, trace, transaction_order, transaction_part};
 use crate::txn::Txn;
 
 /// The pauses of a sent or held transaction, in ms. They double with each try, and are long because thousands can wait.
@@ -60,7 +60,7 @@ pub(crate) fn or_complete(
     obstacle: Option<Obstacle>,
 ) -> Result<(), ReadError> {
     if let (Some(obstacle), Some(OutcomeKind::Failure(failure))) = (obstacle, &mut outcome.kind) {
-        if part::of(row).is_some_and(|part| !part.is_first()) {
+        if transaction_part::of(row).is_some_and(|part| !part.is_first()) {
             *failure = obstacle.mark(std::mem::take(failure));
         } else if let Some(due) = next_try(txn, id, row, failure, obstacle)? {
             let mut row = row.clone();
@@ -73,7 +73,7 @@ pub(crate) fn or_complete(
             row.awaits_code = obstacle == Obstacle::MissingCode && txn.has_level(level::CODE_WAKES);
             return back_off(txn, id, row, failure, due);
         } else {
-            return refused::end_obstructed(txn, id, row, outcome);
+            return id_reuse::end_obstructed(txn, id, row, outcome);
         }
     }
     complete::complete(txn, id, row, outcome, EndCause::Flow, Record::Retained)
@@ -96,7 +96,7 @@ pub(crate) fn is_sent(row: &InvocationRow) -> bool {
 /// Returns whether a transaction that has yielded to one holder now meets another. Its next try queues for the key.
 fn is_first_overtaken(row: &InvocationRow, failure: &Failure, obstacle: Obstacle) -> bool {
     obstacle == Obstacle::HeldKey
-        && part::of(row).is_some_and(|link| link.patience_ms == 0)
+        && transaction_part::of(row).is_some_and(|link| link.patience_ms == 0)
         // The stored failure may end with the explanation of a deadlock.
         && row.last_failure.as_ref().is_some_and(|last| !last.message.starts_with(&failure.message))
 }
@@ -122,7 +122,7 @@ fn next_try(
     let history = txn.get::<Failures>(&id)?;
     let tries = history.as_ref().map_or(0, |history| history.total);
     let is_patient = is_sent(row) || obstacle == Obstacle::HeldCode;
-    let pauses = if !is_patient || part::of(row).is_none() {
+    let pauses = if !is_patient || transaction_part::of(row).is_none() {
         AWAITED_PAUSES_MS
     } else if is_brief(obstacle) && txn.has_level(level::BRIEF_OBSTACLES) {
         BRIEF_PAUSES_MS
@@ -173,7 +173,7 @@ fn blocks_later_holder(txn: &Txn<'_>, first: &Target) -> Result<bool, ReadError>
         for seq in (lane.head..lane.tail).take(SEARCHED_PLACES_MAX) {
             if let Some(id) = mailbox::at(txn, &object, MailboxPosition { class, seq })?
                 && let Some(call) = txn.get::<Invocations>(&id)?
-                && later.iter().any(|part| cycle::holder_of_key(&call.chain, part).is_some())
+                && later.iter().any(|part| call_cycle::holder_of_key(&call.chain, part).is_some())
             {
                 return Ok(true);
             }
@@ -190,7 +190,7 @@ fn back_off(
     due: Millis,
 ) -> Result<(), ReadError> {
     prepared::forget(txn, id, &row)?;
-    part::forget_deadline(txn, id, &row)?;
+    transaction_part::forget_deadline(txn, id, &row)?;
     if let Some(target) = row.target.as_ref().filter(|target| target.part.is_some() && !row.has_failures) {
         // An older build may have accepted the transaction without listing it.
         erasure::results::list(txn, id, target);
@@ -203,7 +203,7 @@ fn back_off(
     start::remember_failure(txn, id, &mut row, Some(failure.clone()), Some(next))?;
     row.last_failure = Some(failure.clone());
     trace::end_attempt(txn, id, &mut row, SpanOutcome::Failure(failure.code));
-    line::on_postponed(txn, id, &row)?;
+    transaction_order::on_postponed(txn, id, &row)?;
     step_aside(txn, id, row, Status::BackingOff(due.0))
 }
 
@@ -214,7 +214,7 @@ pub(super) fn step_aside(
     mut row: InvocationRow,
     status: Status,
 ) -> Result<(), ReadError> {
-    let freed = part::of(&row).and(mailbox::place(&row));
+    let freed = transaction_part::of(&row).and(mailbox::place(&row));
     if freed.is_some() {
         row.mailbox_seq = None;
     }
@@ -232,7 +232,7 @@ pub(super) fn step_aside(
 
 /// Continues an invocation that is backing off, paused or parked. A transaction queues for its first key again.
 pub(crate) fn retry(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) -> Result<(), ReadError> {
-    if part::of(row).is_none() || row.mailbox_seq.is_some() {
+    if transaction_part::of(row).is_none() || row.mailbox_seq.is_some() {
         start::start(txn, id, row);
         return Ok(());
     }
@@ -242,5 +242,5 @@ pub(crate) fn retry(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow
     row.started_at = txn.now().0;
     row.modified_at = txn.now().0;
     let work = start::work(txn, id, row)?;
-    part::admit(txn, id, row, work)
+    transaction_part::admit(txn, id, row, work)
 }

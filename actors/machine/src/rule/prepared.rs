@@ -34,7 +34,7 @@ use bytes::Bytes;
 use super::complete::{self, EndCause, Record};
 use super::edit::restore::StateRestore;
 use super::index::unique;
-use super::{claim, part, postpone, record, refusal, removal, route, signal, start};
+use super::{postpone, refusal, removal, route, signal, start, transaction_part, turn_record, unique_claim};
 use crate::txn::Txn;
 
 /// Stores the checked record of a successful turn that holds its key, and sends its first request.
@@ -46,7 +46,7 @@ pub(crate) fn begin(
     reservations: Vec<Reservation>,
 ) -> Result<(), ReadError> {
     let changes_state = !record.changes.is_empty() || !record.collections.is_empty() || record.removal.is_some();
-    if changes_state && part::of(&row).is_some_and(|part| !part.later.is_empty()) {
+    if changes_state && transaction_part::of(&row).is_some_and(|part| !part.later.is_empty()) {
         let object = object_of(id, &row)?;
         let mut state = txn.get::<Objects>(&object)?.unwrap_or_default();
         state.holds_reads = true;
@@ -100,7 +100,7 @@ pub(crate) fn resolve(
 /// Passes a cancellation or a kill on to the successor. Returns `false` if the invocation awaits none, and may end.
 pub(crate) fn forward(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow, verb: Verb) -> Result<bool, ReadError> {
     let turn = PreparedTurn::load(txn, id, row)?.filter(|turn| turn.stored.awaited_reservation().is_none());
-    let successor = part::of(row).and_then(|part| part.later.first()?.id());
+    let successor = transaction_part::of(row).and_then(|part| part.later.first()?.id());
     let (Some(mut turn), Some(successor)) = (turn, successor) else { return Ok(false) };
     if !std::mem::replace(&mut turn.stored.is_cancelled, true) {
         txn.put::<Prepared>(&id, &turn.stored);
@@ -152,10 +152,14 @@ impl<'a> PreparedTurn<'a> {
     fn proceed(self, txn: &mut Txn<'_>) -> Result<(), ReadError> {
         let sink = Sink::new(self.id, self.row.incarnation, self.stored.granted, Code::PREPARED_DONE);
         if let Some(reservation) = self.stored.awaited_reservation() {
-            let transaction = part::of(self.row).map_or(self.id, |part| part.transaction_id(self.id));
-            return claim::reserve(txn, reservation.value, &object_of(self.id, self.row)?, transaction, sink);
+            let transaction = transaction_part::of(self.row).map_or(self.id, |part| part.transaction_id(self.id));
+            return unique_claim::reserve(txn, reservation.value, &object_of(self.id, self.row)?, transaction, sink);
         }
-        if part::invoke_successor(txn, self.id, self.row, sink)? { Ok(()) } else { self.commit(txn, &Bytes::new()) }
+        if transaction_part::invoke_successor(txn, self.id, self.row, sink)? {
+            Ok(())
+        } else {
+            self.commit(txn, &Bytes::new())
+        }
     }
 
     fn decide(mut self, txn: &mut Txn<'_>, response: Outcome) -> Result<(), ReadError> {
@@ -195,11 +199,11 @@ impl<'a> PreparedTurn<'a> {
         state.holds_reads = false;
         // Only an erasure changes an object whose key is held. It follows this turn, so it covers these changes too.
         let is_erased = state.deleted && record.base != Some(state.version());
-        record::commit(txn, id, (!is_erased).then_some((&object, state)), &record, row.state_ttl_ms, &row.caller)?;
+        turn_record::commit(txn, id, (!is_erased).then_some((&object, state)), &record, row.state_ttl_ms, &row.caller)?;
         if let (Some(removed), Some(target)) = (record.removal, &row.target) {
             removal::carry_out(txn, id, target, *removed)?;
         }
-        let outcome = part::with_results(row, record.outcome.unwrap_or_default(), of_successor);
+        let outcome = transaction_part::with_results(row, record.outcome.unwrap_or_default(), of_successor);
         complete::complete(txn, id, row, outcome, EndCause::Flow, Record::Retained)
     }
 

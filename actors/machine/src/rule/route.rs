@@ -10,7 +10,7 @@ use abide_model::level;
 use abide_model::table::{Direction, ImportAliases, Outbox, SequenceRow, Sequences};
 use abide_model::view::ReadError;
 
-use super::{away, claim, control, cycle, erasure, notify, permit, signal};
+use super::{call_cycle, control, erasure, import_source, notify, permit, signal, unique_claim};
 use crate::txn::Txn;
 
 /// Journal entries of killed invocations after which a command postpones further kills.
@@ -58,7 +58,7 @@ pub(crate) fn take(txn: &mut Txn<'_>, mut message: OutboxMessage) -> Result<(), 
         return send(txn, body.clone());
     }
     match message.body {
-        Some(OutboxBody::Invoke(invoke)) => cycle::accept_unless_cyclic(txn, invoke),
+        Some(OutboxBody::Invoke(invoke)) => call_cycle::accept_unless_cyclic(txn, invoke),
         Some(OutboxBody::Response(response)) => notify::respond_here(txn, response),
         Some(OutboxBody::Signal(it)) => signal::deliver_committed(txn, &it),
         // A call tree has no bound, so the partition sends the rest of a kill to itself.
@@ -70,14 +70,14 @@ pub(crate) fn take(txn: &mut Txn<'_>, mut message: OutboxMessage) -> Result<(), 
             send_later(txn, OutboxBody::Control(it))
         }
         Some(OutboxBody::Control(it)) => match control::carry_out(txn, &it)? {
-            Answer::Refused(_) if it.verb() == Verb::Kill => away::note_kill(txn, &it.target),
+            Answer::Refused(_) if it.verb() == Verb::Kill => import_source::note_kill(txn, &it.target),
             _ => Ok(()),
         },
         Some(OutboxBody::Attach(it)) => notify::attach(txn, it),
         Some(OutboxBody::Peek(it)) => notify::peek(txn, it),
         Some(OutboxBody::Permit(it)) => permit::take(txn, it),
         Some(OutboxBody::Erase(it)) => erasure::take(txn, *it),
-        Some(OutboxBody::Claim(it)) => claim::take(txn, *it),
+        Some(OutboxBody::Claim(it)) => unique_claim::take(txn, *it),
         // A newer replica would apply the message, so skipping it would make the replicas diverge.
         None => Err(ReadError("a message between partitions is of a kind this build does not know".into())),
     }

@@ -30,7 +30,7 @@ use abide_model::view::ReadError;
 use subtle::ConstantTimeEq as _;
 
 use super::complete::{self, EndCause, Record};
-use super::{accept, away, control, named_timer, notify, prepared, refusal, retries, start};
+use super::{accept, control, import_source, named_timer, notify, prepared, refusal, retries, start};
 use crate::txn::Txn;
 
 /// Journal length at which external signals are refused, so that they cannot starve the flow.
@@ -69,7 +69,7 @@ fn deliver_with(txn: &mut Txn<'_>, signal: &Signal, may_refuse: bool) -> Result<
     let Some(mut row) = txn.get::<Invocations>(&id)? else {
         return Ok(if txn.get::<Completions>(&id)?.is_some() { Answer::AlreadyCompleted } else { Answer::NotFound });
     };
-    let on_source = away::refuse_order(txn, id, &row)?;
+    let on_source = import_source::refuse_order(txn, id, &row)?;
     if let Some(refusal) = on_source.clone().filter(|_| may_refuse) {
         return Ok(refusal);
     }
@@ -110,7 +110,7 @@ fn deliver_with(txn: &mut Txn<'_>, signal: &Signal, may_refuse: bool) -> Result<
         return cancel(txn, id, row, &notification);
     }
     if needs_room {
-        super::life::note_signal(txn, id, &mut row)?;
+        super::key_lifetime::note_signal(txn, id, &mut row)?;
     }
     if keeps_early {
         store_early(txn, id, row, &notification)?;

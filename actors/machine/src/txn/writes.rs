@@ -20,8 +20,9 @@ pub(super) struct PendingWrites {
 }
 
 impl PendingWrites {
-    /// Reuses the memory of `buffer`, which must be empty.
+    /// Reuses the memory of `buffer`.
     pub(super) fn in_buffer(buffer: Vec<Write>) -> Self {
+        debug_assert!(buffer.is_empty(), "the buffer holds the writes of an earlier command");
         Self { few: buffer, many: BTreeMap::new(), tables: 0 }
     }
 

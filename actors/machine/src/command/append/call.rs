@@ -12,7 +12,7 @@ use abide_model::protocol::{
 use bytes::Bytes;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation};
-use crate::rule::{accept, cycle, notify, route};
+use crate::rule::{accept, call_cycle, notify, route};
 use crate::txn::Txn;
 
 pub(super) fn call(
@@ -48,7 +48,7 @@ pub(super) fn call(
     if txn.queues_cyclic_calls()
         && accept::runs_on_deployment(&attempt.row)
         && !is_transaction
-        && let Some(holder) = callee.target.as_ref().and_then(|target| cycle::holder_of_key(&chain, target))
+        && let Some(holder) = callee.target.as_ref().and_then(|target| call_cycle::holder_of_key(&chain, target))
     {
         // The service protocol lets this call wait, because its caller may time out. The callee starts only after the
         // holder has ended, so neither the holder nor its callers wait for it then.
@@ -61,7 +61,7 @@ pub(super) fn call(
         return Ok(Ok(AppendStep::Continue));
     }
     if is_transaction {
-        cycle::pass_to_parts(&chain, &mut callee);
+        call_cycle::pass_to_parts(&chain, &mut callee);
     }
     let invoke = Invoke {
         chain,
@@ -94,10 +94,10 @@ fn deadlock(txn: &Txn<'_>, caller: InvocationId, chain: &[Holder], callee: &Invo
     }
     let target = callee.target.as_ref()?;
     let failure_for = |target: &Target| {
-        let holders = &chain[cycle::holder_of_key(chain, target)?..];
+        let holders = &chain[call_cycle::holder_of_key(chain, target)?..];
         // An earlier caller may have ended, so the partition of its key decides.
         let is_earlier = txn.has_level(level::LATE_CALLS_BACK) && holders[0].invocation != caller.to_bytes()[..];
-        (!is_earlier).then(|| cycle::failure(holders, target))
+        (!is_earlier).then(|| call_cycle::failure(holders, target))
     };
     failure_for(target).or_else(|| target.later_parts().iter().find_map(|part| failure_for(&part.target())))
 }

@@ -9,7 +9,7 @@ use abide_model::view::ReadError;
 use super::{AppendStep, AppendingAttempt, StepResult, Violation, finish};
 use crate::rule::complete::EndCause;
 use crate::rule::control::kept;
-use crate::rule::{handled, permit, retries, start, trace};
+use crate::rule::{permit, replay_boundary, retries, start, trace};
 use crate::txn::Txn;
 
 pub(super) fn suspension(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: &RawMessage) -> StepResult {
@@ -31,10 +31,10 @@ pub(super) fn suspension(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw:
     }
     trace::end_attempt(txn, attempt.id, &mut attempt.row, SpanOutcome::Suspended);
     if can_continue {
-        handled::record_seen(txn, attempt.id, &mut attempt.row, attempt.seen)?;
+        replay_boundary::record_seen(txn, attempt.id, &mut attempt.row, attempt.seen)?;
         start::start(txn, attempt.id, &mut attempt.row);
     } else {
-        handled::record_all(txn, &mut attempt.row);
+        replay_boundary::record_all(txn, &mut attempt.row);
         // The retry of a step that waits for a permit has not run yet.
         if !permit::is_step_claiming(&attempt.row, &awaiting.completions) {
             attempt.row.failures = 0;

@@ -22,7 +22,7 @@ use abide_model::wording::DEADLOCK_INTRODUCTION;
 use bytes::Bytes;
 
 use crate::rule::complete::{self, EndCause, Record};
-use crate::rule::{cycle, mailbox, signal, start};
+use crate::rule::{call_cycle, mailbox, signal, start};
 use crate::txn::Txn;
 
 /// Returns whether the journal has only the input, and signals that arrived before the start.
@@ -71,8 +71,8 @@ pub(super) fn change(
     let held = old.exclusive_object().zip(mailbox::place(&row));
     let target = Target { access: new.access().into(), form: new.form().into(), ..old };
     let wanted = target.exclusive_object();
-    if let Some(place) = cycle::holder_of_key(&row.chain, &target).filter(|_| held.is_none()) {
-        if !txn.has_level(level::LATE_CALLS_BACK) || cycle::is_unfinished(txn, &row.chain[place])? {
+    if let Some(place) = call_cycle::holder_of_key(&row.chain, &target).filter(|_| held.is_none()) {
+        if !txn.has_level(level::LATE_CALLS_BACK) || call_cycle::is_unfinished(txn, &row.chain[place])? {
             let text = format!("{DEADLOCK_INTRODUCTION}{target} has become exclusive, and its caller holds the key");
             let outcome = Outcome::failure(Failure::coded(508, DEADLOCK, text));
             return complete::complete(txn, id, &row, outcome, EndCause::Exhaustion, Record::Retained);

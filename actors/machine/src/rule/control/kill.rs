@@ -12,14 +12,14 @@ use abide_model::wording::KILLED_MESSAGE;
 
 use super::has_started;
 use crate::rule::complete::{self, EndCause, Record};
-use crate::rule::{accept, away, prepared, route};
+use crate::rule::{accept, import_source, prepared, route};
 use crate::txn::Txn;
 
 /// The failure code of a killed invocation.
 const KILLED: u32 = 409;
 
 pub(super) fn kill(txn: &mut Txn<'_>, id: InvocationId, row: InvocationRow) -> Result<Answer, ReadError> {
-    if let Some(refusal) = away::refuse_order(txn, id, &row)? {
+    if let Some(refusal) = import_source::refuse_order(txn, id, &row)? {
         return Ok(refusal);
     }
     if prepared::forward(txn, id, &row, Verb::Kill)? {

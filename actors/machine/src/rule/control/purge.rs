@@ -5,7 +5,7 @@ use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{CompletionRow, Expiries, Expiry, ExpiryKey};
 use abide_model::view::ReadError;
 
-use crate::rule::{expiry, retained};
+use crate::rule::{expiry, retained_result};
 use crate::txn::Txn;
 
 pub(super) fn purge(txn: &mut Txn<'_>, id: InvocationId, row: CompletionRow) -> Result<Answer, ReadError> {
@@ -22,6 +22,6 @@ pub(super) fn purge_journal(txn: &mut Txn<'_>, id: InvocationId, row: Completion
     if row.journal_expires_at != 0 {
         txn.delete::<Expiries>(&ExpiryKey { due: Millis(row.journal_expires_at), what: Expiry::Journal(id) });
     }
-    retained::update(txn, id, &row.without_journal())?;
+    retained_result::update(txn, id, &row.without_journal())?;
     Ok(Answer::Done)
 }

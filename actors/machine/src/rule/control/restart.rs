@@ -32,7 +32,7 @@ use bytes::Bytes;
 
 use super::{kept, resume};
 use crate::rule::sleeps::{self, OpenSleeps};
-use crate::rule::{accept, erasure, fresh, refusal, start};
+use crate::rule::{accept, erasure, new_id, refusal, start};
 use crate::txn::Txn;
 
 pub(super) fn restart(
@@ -60,7 +60,7 @@ pub(super) fn restart(
     if let Some(refusal) = erasure::refuse_copy(txn, &target) {
         return Ok(refusal);
     }
-    let new = match fresh::id(txn, &control.new_id)? {
+    let new = match new_id::parse(txn, &control.new_id)? {
         Ok(new) => new,
         Err(answer) => return Ok(answer),
     };

@@ -25,7 +25,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::{remains, results, spread, tenants};
-use crate::rule::{self, accept, expiry, letter, removal, start};
+use crate::rule::{self, accept, dead_letter, expiry, removal, start};
 use crate::txn::Txn;
 
 /// The work of one chunk, in rows read.
@@ -278,7 +278,7 @@ impl Chunk {
     ) -> Result<(), ReadError> {
         for key in self.scan::<Letters>(txn, bounds, |row| is_selected(row.target.as_ref()?).then_some(0))? {
             if txn.get::<Letters>(&key)?.is_some() {
-                letter::remove(txn, &key)?;
+                dead_letter::remove(txn, &key)?;
                 self.removed.letters += 1;
             }
         }

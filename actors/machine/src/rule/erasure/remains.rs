@@ -13,7 +13,7 @@ use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{CompletionRow, ErasedRequests, Expiries, Expiry, ExpiryKey, InvocationRow};
 use abide_model::view::ReadError;
 
-use crate::rule::{expiry, notify, retained};
+use crate::rule::{expiry, notify, retained_result};
 use crate::txn::Txn;
 
 /// Replaces a retained result and its journal with the bare id.
@@ -24,7 +24,7 @@ pub(super) fn erase_result(
     erasure: &Erasure,
 ) -> Result<(), ReadError> {
     expiry::drop_journal_and_expiries(txn, id, row)?;
-    retained::remove(txn, id)?;
+    retained_result::remove(txn, id)?;
     super::results::on_removed(txn, id, row.target.as_ref())?;
     let has_started_it = InvocationId::from_bytes(&erasure.started_by) == Some(id);
     let blank_result = match row.outcome.as_ref().and_then(|outcome| outcome.kind.as_ref()) {

@@ -24,7 +24,7 @@ use abide_model::view::ReadError;
 
 use super::ActiveIndex;
 use super::rows::{self, CommandSide, IndexedValues};
-use crate::rule::{claim, state};
+use crate::rule::{state, unique_claim};
 use crate::txn::Txn;
 
 /// A reservation whose turn has ended in the current command.
@@ -141,7 +141,7 @@ pub(super) fn release_unused(txn: &mut Txn<'_>) -> Result<(), ReadError> {
         let index = txn.indexes.indexes.iter().find(|index| index.id == id && index.keeps_claims());
         let stored = index.and_then(|index| UniqueValue::of(id, &index.row.definition, &object.key, json.as_deref()));
         if stored != Some(reservation.value) {
-            claim::send(txn, ClaimAction::Release, Some(reservation.value), &object)?;
+            unique_claim::send(txn, ClaimAction::Release, Some(reservation.value), &object)?;
         }
     }
     Ok(())
@@ -158,8 +158,8 @@ pub(super) fn follow_change(
     let old = index.unique_value(object, old);
     let new = index.unique_value(object, new);
     if old != new {
-        claim::send(txn, ClaimAction::Release, old, object)?;
-        claim::send(txn, ClaimAction::Record, new.filter(|_| index.keeps_claims()), object)?;
+        unique_claim::send(txn, ClaimAction::Release, old, object)?;
+        unique_claim::send(txn, ClaimAction::Record, new.filter(|_| index.keeps_claims()), object)?;
     }
     Ok(())
 }
@@ -173,6 +173,6 @@ pub(super) fn visit(
 ) -> Result<usize, ReadError> {
     let values = rows::values(txn, index, &Objects::encode_key(object), row, CommandSide::Before)?;
     let action = if index.keeps_claims() { ClaimAction::Record } else { ClaimAction::Release };
-    claim::send(txn, action, index.unique_value(object, values.as_ref()), object)?;
+    unique_claim::send(txn, action, index.unique_value(object, values.as_ref()), object)?;
     Ok(rows::bytes(values.as_ref()))
 }

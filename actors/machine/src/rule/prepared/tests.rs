@@ -1,4 +1,4 @@
-mod lines;
+mod transaction_order;
 
 use abide_model::command::{
     Attach, Body, Deliver, Holder, Invoke, Next, OutboxAck, OutboxMessage, Priority, StateEdit,

@@ -1,4 +1,8 @@
 //! Keeps a refused caller or an obstructed call from occupying an idempotency key or a workflow's key.
+//!
+//! Such a request ends without running, so a later request with the same id must still run. If the later one arrives
+//! after that end, it replaces the stored result. If it arrives earlier, the row keeps it as a *standby*, and the
+//! machine sends it again at that end.
 
 use abide_model::authorization::ResultOwner;
 use abide_model::command::{Access, Attach, Form, Invoke, OutboxBody, Outcome};
@@ -9,7 +13,7 @@ use abide_model::table::{CompletionRow, Completions, InvocationRow, Invocations}
 use abide_model::view::ReadError;
 
 use super::complete::{self, EndCause, Record};
-use super::{erasure, expiry, postpone, retained, route, start};
+use super::{erasure, expiry, postpone, retained_result, route, start};
 use crate::txn::Txn;
 
 /// Returns the stored result of `id`. Removes it instead if its refusal does not apply to `invoke`, so that it runs.
@@ -90,7 +94,7 @@ pub(crate) fn end_obstructed(
     }
     complete::complete(txn, id, row, outcome, EndCause::Flow, Record::Retained)?;
     if let Some(result) = txn.get::<Completions>(&id)? {
-        retained::update(txn, id, &CompletionRow { was_obstructed: true, ..result })?;
+        retained_result::update(txn, id, &CompletionRow { was_obstructed: true, ..result })?;
     }
     Ok(())
 }

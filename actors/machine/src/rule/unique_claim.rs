@@ -14,7 +14,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::index::unique;
-use super::{part, route};
+use super::{route, transaction_part};
 use crate::txn::Txn;
 
 /// Holders that a message reads: its own, and two others, which are still duplicates without it.
@@ -79,7 +79,8 @@ fn is_being_released(txn: &Txn<'_>, flush: &ClaimMessage) -> Result<bool, ReadEr
     for id in txn.first_keys::<Prepared>(&from, &to, PREPARED_READ_MAX)? {
         if let Some(turn) = txn.get::<Prepared>(&id)?.filter(|turn| turn.awaited_reservation().is_none())
             && let Some(row) = txn.get::<Invocations>(&id)?
-            && part::of(&row).is_some_and(|part| part.transaction_id(id).to_bytes()[..] != flush.reserved_by[..])
+            && transaction_part::of(&row)
+                .is_some_and(|part| part.transaction_id(id).to_bytes()[..] != flush.reserved_by[..])
             && let Some(object) = row.target.as_ref().and_then(Target::object)
             && unique::releases(txn, &object, &turn.record, flush.value)
         {

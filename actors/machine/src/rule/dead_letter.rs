@@ -2,7 +2,7 @@
 //!
 //! | failure | dead letter |
 //! |---|---|
-//! | [cancelled](super::cancelled) or killed; an operator's edit of a state | no |
+//! | [cancelled](super::cancel_outcome) or killed; an operator's edit of a state | no |
 //! | an error of a workflow's `run`, whose result is retained | only for a Kafka record, which has no sender to read it |
 //! | one-way | yes |
 //! | one-way and not accepted by its target, because it is malformed or too large | yes |
@@ -35,7 +35,7 @@ use bytes::Bytes;
 
 use super::accept::{self, First};
 use super::complete::EndCause;
-use super::{cancelled, erasure, fresh, part, refusal};
+use super::{cancel_outcome, erasure, new_id, refusal, transaction_part};
 use crate::txn::Txn;
 
 /// Old letters that one new letter drops or skips at most. A flood expires all at once.
@@ -61,7 +61,7 @@ pub(crate) fn leave(
         return Ok(());
     }
     let reads_journal = txn.has_level(level::RECEIVED_CANCELS);
-    let was_cancelled = reads_journal && cancelled::requested_at(txn, id, row)?.is_some();
+    let was_cancelled = reads_journal && cancel_outcome::requested_at(txn, id, row)?.is_some();
     let ends_as_cancelled = if reads_journal {
         was_cancelled && outcome.is_cancellation()
     } else {
@@ -74,7 +74,7 @@ pub(crate) fn leave(
     let input: Input = entry.message().decode()?;
     let argument = input.value.map(|value| value.content).unwrap_or_default();
     let target = row.target.clone().unwrap_or_default();
-    let parts = part::later(txn, id, row)?;
+    let parts = transaction_part::later(txn, id, row)?;
     let last_failure =
         last_failure.filter(|last| crate::size::fits_beside(&argument, failure, last)).cloned().map(Box::new);
     let letter = letter(txn, id, row, target, (argument, input.headers), failure);
@@ -124,7 +124,7 @@ fn has_cancel_code(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow, failure
         return Ok(false);
     }
     for index in (1..row.journal_len).rev() {
-        if txn.get::<Journals>(&(id, index))?.is_some_and(|entry| cancelled::is_cancel(&entry.message())) {
+        if txn.get::<Journals>(&(id, index))?.is_some_and(|entry| cancel_outcome::is_cancel(&entry.message())) {
             return Ok(true);
         }
     }
@@ -279,7 +279,7 @@ fn redrive(txn: &mut Txn<'_>, letter: LetterRow, command: &LetterCommand) -> Res
     if let Some(refusal) = erasure::refuse_copy(txn, &target) {
         return Ok(refusal);
     }
-    let id = match fresh::id(txn, &command.redrive_as)? {
+    let id = match new_id::parse(txn, &command.redrive_as)? {
         Ok(id) => id,
         Err(answer) => return Ok(answer),
     };

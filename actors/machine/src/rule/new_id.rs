@@ -1,4 +1,4 @@
-//! The id of an invocation that an order creates.
+//! Checks the id of an invocation that a restart or a redrive creates.
 
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId};
@@ -10,7 +10,7 @@ use super::refusal;
 use crate::txn::Txn;
 
 /// Parses the id in `bytes`. Returns a refusal unless it is unused and belongs to this partition.
-pub(crate) fn id(txn: &Txn<'_>, bytes: &Bytes) -> Result<Result<InvocationId, Answer>, ReadError> {
+pub(crate) fn parse(txn: &Txn<'_>, bytes: &Bytes) -> Result<Result<InvocationId, Answer>, ReadError> {
     let Some(new) = InvocationId::from_bytes(bytes) else {
         return Ok(Err(refusal::invalid("the id of the new invocation is malformed")));
     };

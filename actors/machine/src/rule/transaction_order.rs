@@ -20,7 +20,7 @@ use abide_model::transaction::{LineRow, line_anchor};
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
-use super::{part, postpone};
+use super::{postpone, transaction_part};
 use crate::txn::Txn;
 
 /// The members that may queue at once. A single one per trip through a busy mailbox might never drain the line.
@@ -29,7 +29,7 @@ const QUEUED_MEMBERS_MAX: usize = 16;
 /// Returns `None` unless `row` is the first part of a sent transaction.
 #[inline]
 fn anchor_of(row: &InvocationRow) -> Option<InvocationId> {
-    let is_ordered = part::of(row)?.is_first() && postpone::is_sent(row);
+    let is_ordered = transaction_part::of(row)?.is_first() && postpone::is_sent(row);
     row.target.as_ref().filter(|_| is_ordered).map(line_anchor)
 }
 
@@ -70,7 +70,7 @@ pub(super) fn on_postponed(txn: &mut Txn<'_>, id: InvocationId, row: &Invocation
 pub(crate) fn park(txn: &mut Txn<'_>, id: InvocationId, row: InvocationRow) -> Result<(), ReadError> {
     join(txn, id, &row)?;
     update(txn, id, |member| member.is_parked = true)?;
-    part::forget_deadline(txn, id, &row)?;
+    transaction_part::forget_deadline(txn, id, &row)?;
     postpone::step_aside(txn, id, row, Status::Queued(Empty {}))
 }
 

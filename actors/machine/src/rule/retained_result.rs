@@ -28,7 +28,10 @@ pub(crate) fn insert(txn: &mut Txn<'_>, id: InvocationId, row: &CompletionRow) {
 /// Replaces a stored result by one with the same expiry.
 pub(crate) fn update(txn: &mut Txn<'_>, id: InvocationId, row: &CompletionRow) -> Result<(), ReadError> {
     match ordered_key(txn, id)? {
-        Some(key) => txn.put_at::<Results>(key, row),
+        Some(key) => {
+            debug_assert!(key == Results::encode_key(&(Millis(row.expires_at), id)), "the expiry of {id} has changed");
+            txn.put_at::<Results>(key, row);
+        }
         None => txn.put::<Completions>(&id, row),
     }
     Ok(())
