@@ -1,4 +1,31 @@
 //! Snapshots of selected tables, for long scans on another thread.
+//!
+//! The driver's thread owns the [`Overlay`], so a long scan there would stall its partitions. The driver instead takes
+//! a [`TableSnapshot`] and passes it to the reader. The snapshot has one part for each place that can hold a row:
+//!
+//! | place, newest first | the snapshot takes | because |
+//! |---|---|---|
+//! | the active layer and the rows of recent invocations | a copy of the selected tables | the next command changes them |
+//! | the sealed and the frozen layer | a shared reference | they no longer change |
+//! | the state store | the store's own snapshot | the next checkpoint changes it |
+//!
+//! The newest place that has a key decides its value, and a tombstone hides the key.
+//!
+//! # Example
+//!
+//! The store has the keys 1 to 3. A running checkpoint writes a new value of key 2. Since that checkpoint began,
+//! commands have deleted key 3 and added key 4.
+//!
+//! | key | active | frozen | store | the snapshot returns |
+//! |---|---|---|---|---|
+//! | 1 | | | `a` | `a` |
+//! | 2 | | `B` | `b` | `B` |
+//! | 3 | tombstone | | `c` | nothing |
+//! | 4 | `d` | | | `d` |
+//!
+//! A scan follows the store's keys in order. At each one, it first visits the lower keys that only the layers have. It
+//! then visits the key's newest value, which is `a` for key 1, `B` for key 2 and none for key 3. Key 4 follows after
+//! the store's last key. The result stays the same when the checkpoint ends or later commands change these keys.
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -14,7 +41,9 @@ use crate::StateSnapshot;
 
 /// Some tables of a partition at one moment. Reading any other table fails.
 pub struct TableSnapshot {
+    /// Precedes each key of this partition in the store. The keys of the layers lack it.
     prefix: [u8; 2],
+    /// The first byte of the keys of each selected table.
     tags: Vec<u8>,
     /// The layers above the base, newest first.
     layers: [Option<Arc<Layer>>; LAYERS],
@@ -33,6 +62,8 @@ impl Overlay {
         if tags.contains(&Completions::TAG) {
             tags.push(Results::TAG);
         }
+
+        // The keys of a table are those from `[tag]` to before `[tag + 1]`.
         let slots = tags.iter().flat_map(|tag| self.active.range(&[*tag], Bound::Excluded(&[tag + 1])));
         let mut recent = Layer::default();
         for tag in &tags {
@@ -41,6 +72,7 @@ impl Overlay {
         let mut active =
             Layer { slots: slots.map(|(key, slot)| (key.clone(), slot.clone())).collect(), ..Layer::default() };
         active.slots.extend(recent.slots);
+
         let layers = [Some(Arc::new(active)), self.sealed.clone(), self.frozen.clone()];
         Ok(TableSnapshot { prefix: self.prefix, tags, layers, base: self.base.snapshot().map_err(read_error)? })
     }
@@ -64,6 +96,7 @@ impl RawView for TableSnapshot {
         }
     }
 
+    /// The range must lie within the selected tables, because the snapshot lacks the latest writes of the others.
     fn scan_raw(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), ReadError> {
         self.check(from)?;
         if from >= to {
@@ -80,6 +113,8 @@ impl RawView for TableSnapshot {
             flow
         });
         scanned.map_err(read_error)?;
+
+        // The layers may have keys after the store's last one.
         if flow.is_continue() {
             let _ = upper.visit_rest(visit);
         }
