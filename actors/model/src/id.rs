@@ -113,35 +113,14 @@ const LAST_WRITTEN: u64 = 253_402_300_799_999;
 /// written as its end.
 impl fmt::Display for Millis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ms = self.0.min(LAST_WRITTEN);
-        let seconds = ms / 1_000;
-        let fraction = ms % 1_000;
-        let (year, month, day) = civil(seconds / 86_400);
-        let hour = seconds / 3_600 % 24;
-        let minute = seconds / 60 % 60;
-        let second = seconds % 60;
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")?;
-        if fraction > 0 {
-            write!(f, ".{fraction:03}")?;
+        // The conversion stops at `LAST_WRITTEN`. For a later time, humantime would fail and `to_string` would panic.
+        let time = (*self).into();
+        if self.0 < LAST_WRITTEN && self.0.is_multiple_of(1_000) {
+            write!(f, "{}", humantime::format_rfc3339_seconds(time))
+        } else {
+            write!(f, "{}", humantime::format_rfc3339_millis(time))
         }
-        f.write_str("Z")
     }
-}
-
-/// Year, month and day of a number of days since 1970-01-01, in the Gregorian calendar.
-///
-/// Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms", `civil_from_days`: years begin in March, so that the
-/// day that a leap year adds is their last, and 400 of them are always 146,097 days.
-fn civil(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let era = days / 146_097;
-    let day_of_era = days % 146_097;
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * from_march + 2) / 5 + 1;
-    let month = if from_march < 10 { from_march + 3 } else { from_march - 9 };
-    (era * 400 + year_of_era + u64::from(month <= 2), month, day)
 }
 
 /// Conversions to and from `SystemTime`. They read no clock.
@@ -531,7 +510,7 @@ pub struct AwakeableId {
     pub invocation: InvocationId,
     /// A secret known only to the invocation and the recipients of this id. The invocation id is not secret: callers
     /// receive it, and it can be computed from names. `None` for invocations accepted before the cluster had tokens
-    /// ([`crate::level::AWAKEABLE_TOKENS`]).
+    /// (level 8).
     pub token: Option<AwakeableToken>,
     /// The signal it waits for; at least [`AwakeableId::FIRST_SIGNAL`].
     pub signal: u32,
@@ -680,6 +659,9 @@ mod tests {
             (1_709_251_200_000, "2024-03-01T00:00:00Z"),
             (1_795_416_432_191, "2026-11-23T06:47:12.191Z"),
             (4_107_542_400_000, "2100-03-01T00:00:00Z"),
+            (LAST_WRITTEN - 999, "9999-12-31T23:59:59Z"),
+            (LAST_WRITTEN, "9999-12-31T23:59:59.999Z"),
+            (LAST_WRITTEN + 1, "9999-12-31T23:59:59.999Z"),
             (u64::MAX, "9999-12-31T23:59:59.999Z"),
         ] {
             assert_eq!(Millis(ms).to_string(), text);

@@ -28,10 +28,16 @@ pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        _ => String::from_utf8(bytes.strip_prefix(UTF8_BOM).unwrap_or(bytes).to_vec()).ok(),
+        _ => String::from_utf8(strip_utf8_bom(bytes).to_vec()).ok(),
     };
     // UTF-16 without a mark can be valid UTF-8 with NUL characters.
     text.filter(|text| !text.contains('\0')).ok_or(EncodingError)
+}
+
+/// Removes one leading UTF-8 byte-order mark without copying, for a parser that checks the encoding itself.
+#[must_use]
+pub fn strip_utf8_bom(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix(UTF8_BOM).unwrap_or(bytes)
 }
 
 /// Decodes a PEM file. A bundle that was joined from several files can have a byte-order mark before each part.

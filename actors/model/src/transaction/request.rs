@@ -11,8 +11,7 @@ use crate::batch::{present, short_cause};
 use crate::error::{INVALID_REQUEST, TOO_LARGE};
 use crate::limits::{KEY_BYTES_MAX, NAME_BYTES_MAX, PART_BYTES_MAX, PARTS_MAX, PARTS_MIN};
 use crate::protocol::Failure;
-
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+use crate::text::strip_utf8_bom;
 
 /// One part, as its caller names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +44,7 @@ struct PartDocument<'a> {
 /// # Errors
 /// A failure with status 400 for a malformed argument or a wrong number of parts, and 413 for an oversized part.
 pub fn parse(argument: &Bytes) -> Result<Vec<PartRequest>, Failure> {
-    let json = argument.strip_prefix(BYTE_ORDER_MARK).unwrap_or(argument);
+    let json = strip_utf8_bom(argument);
     // Counting allocates nothing, so a huge array is refused cheaply.
     let count = serde_json::from_slice::<Vec<IgnoredAny>>(json).map_err(malformed)?.len();
     if !(PARTS_MIN..=PARTS_MAX).contains(&count) {
@@ -114,7 +113,7 @@ mod tests {
         let parts = ["", "null", "1.10", "340282366920938463463374607431768211455"].map(part);
         let argument = encode(&parts).unwrap();
         assert_eq!(parse(&argument).unwrap(), parts);
-        assert_eq!(parse(&[BYTE_ORDER_MARK, &argument, b"\r\n"].concat().into()).unwrap(), parts);
+        assert_eq!(parse(&["\u{feff}".as_bytes(), &argument, b"\r\n"].concat().into()).unwrap(), parts);
     }
 
     #[test]
