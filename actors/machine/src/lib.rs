@@ -5,6 +5,7 @@
 //! The same commands therefore produce the same bytes on every replica and after every restart.
 //!
 //! [`command`] has one file per command. `rule` holds the logic that several commands share, and maps it by subject.
+//! `history` lists the rules that changed in earlier releases, because stored entries still select them by their level.
 //!
 //! ```
 //! use abide_machine::Machine;
@@ -30,6 +31,7 @@
 pub mod command;
 mod decoded;
 mod floors;
+mod history;
 mod progress;
 mod rule;
 pub mod size;
@@ -194,8 +196,9 @@ impl Machine {
         self.decoded.expire(self.log_time);
     }
 
-    /// Selects the rules of a feature level ([`abide_model::level`]); the default is the newest. Called once per entry,
-    /// before its commands.
+    /// Selects the rules of a feature level; the default is the newest. Called once per entry, before its commands.
+    ///
+    /// Pass the level that the entry carries, even if it is below [`codec::FLOOR`].
     pub fn set_version(&mut self, version: u8) {
         self.version = version;
     }

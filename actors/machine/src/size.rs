@@ -19,27 +19,23 @@ use abide_model::command::{
     Append, AttemptFailed, Body, Command, Deliver, Next, OutboxBody, OutboxMessage, Outcome, Response, Signal, Turn,
 };
 use abide_model::error::TOO_LARGE;
-use abide_model::limits::{COMMAND_BYTES_MAX, FAILURE_MESSAGE_BYTES_MAX, RESULT_BYTES_MAX, SizeLimits, TURN_BYTES_MAX};
+use abide_model::limits::{COMMAND_BYTES_MAX, FAILURE_MESSAGE_BYTES_MAX, RESULT_BYTES_MAX, TURN_BYTES_MAX};
 use abide_model::protocol::{Failure, SignalResult};
 use prost::Message as _;
 
-/// Shrinks the command, if necessary, so that it may enter a log entry of `version`. Returns its encoded length in bytes.
+/// Shrinks the command, if necessary, so that it may enter the log. Returns its encoded length in bytes.
 ///
 /// # Errors
 /// A failure with code 413 when no part of the command may enter the log.
 #[inline]
-pub fn fit(command: &mut Command, version: u8) -> Result<usize, Failure> {
-    // Delivered messages were in the sender's log, so every node accepts their size even if this one has not seen the
-    // upgrade yet.
-    let is_delivery = matches!(command.body, Some(Body::Deliver(_)));
-    let max = if is_delivery { COMMAND_BYTES_MAX } else { SizeLimits::of(version).command };
+pub fn fit(command: &mut Command) -> Result<usize, Failure> {
     let bytes = command.encoded_len();
-    if bytes <= max { Ok(bytes) } else { shrink(command, bytes, max) }
+    if bytes <= COMMAND_BYTES_MAX { Ok(bytes) } else { shrink(command, bytes) }
 }
 
 #[cold]
-fn shrink(command: &mut Command, bytes: usize, max: usize) -> Result<usize, Failure> {
-    let failure = too_large(bytes, max);
+fn shrink(command: &mut Command, bytes: usize) -> Result<usize, Failure> {
+    let failure = too_large(bytes);
     let body = match command.body.take() {
         Some(Body::Turn(turn)) => Body::Turn(without_effects(turn, failure.clone())),
         Some(Body::Append(append)) => Body::AttemptFailed(failed(append, failure.clone())),
@@ -51,7 +47,7 @@ fn shrink(command: &mut Command, bytes: usize, max: usize) -> Result<usize, Fail
     };
     command.body = Some(body);
     let bytes = command.encoded_len();
-    if bytes <= max { Ok(bytes) } else { Err(failure) }
+    if bytes <= COMMAND_BYTES_MAX { Ok(bytes) } else { Err(failure) }
 }
 
 /// Returns `failure`, shortened if a row with both it and `input` would be too large to send to another node. The
@@ -69,8 +65,9 @@ pub(crate) fn fits_beside(input: &[u8], failure: &Failure, other: &Failure) -> b
     input.len() + failure.encoded_len() + other.encoded_len() <= TURN_BYTES_MAX
 }
 
-fn too_large(bytes: usize, max: usize) -> Failure {
-    let text = format!("{bytes} bytes at once are more than the log takes, {max}; do it in several steps");
+fn too_large(bytes: usize) -> Failure {
+    let text =
+        format!("{bytes} bytes at once are more than the log takes, {COMMAND_BYTES_MAX}; do it in several steps");
     Failure::coded(413, TOO_LARGE, text)
 }
 
@@ -114,7 +111,7 @@ mod tests {
 
     fn fitted(body: Body) -> Result<Body, u32> {
         let mut command = Command { request: 7, body: Some(body) };
-        let bytes = fit(&mut command, abide_model::codec::newest()).map_err(|failure| failure.code)?;
+        let bytes = fit(&mut command).map_err(|failure| failure.code)?;
         assert_eq!((command.request, bytes), (7, command.encoded_len()));
         Ok(command.body.unwrap())
     }

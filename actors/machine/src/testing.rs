@@ -18,6 +18,17 @@ use bytes::Bytes;
 use crate::Machine;
 pub(crate) use builders::*;
 
+// The levels of stored entries, for tests of the rules in `history`.
+pub(crate) const LEVEL_8: u8 = 8;
+pub(crate) const LEVEL_9: u8 = 9;
+pub(crate) const LEVEL_10: u8 = 10;
+pub(crate) const LEVEL_11: u8 = 11;
+pub(crate) const LEVEL_12: u8 = 12;
+pub(crate) const LEVEL_13: u8 = 13;
+pub(crate) const LEVEL_14: u8 = 14;
+pub(crate) const LEVEL_15: u8 = 15;
+pub(crate) const LEVEL_16: u8 = 16;
+
 /// One partition: its machine and its tables.
 #[derive(Clone, Debug)]
 pub(crate) struct World {

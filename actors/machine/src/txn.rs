@@ -10,8 +10,7 @@ use std::ops::ControlFlow;
 use abide_model::command::OutboxMessage;
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis, PartitionId};
-use abide_model::level;
-use abide_model::limits::{NUMBERS_SKIPPED_MIN, SizeLimits};
+use abide_model::limits::NUMBERS_SKIPPED_MIN;
 use abide_model::quota::Quotas;
 use abide_model::table::{Completions, InvocationRow, Invocations, Journals, Objects, Results, Table, result};
 use abide_model::view::{RawView, ReadError, RowKey, View as _, WriteOp, decode_row};
@@ -104,59 +103,13 @@ impl<'v> Txn<'v> {
         }
     }
 
-    /// Returns the feature level of the entry.
-    pub(crate) fn version(&self) -> u8 {
-        self.version
-    }
-
-    /// Returns whether the entry follows the rules of a feature in [`level`].
+    /// Returns whether the entry follows the rule of a gate in [`abide_model::level`] or [`crate::history`].
     pub(crate) fn has_level(&self, level: u8) -> bool {
         self.version >= level
     }
 
-    /// Returns whether the invocation index is maintained. An existing index is maintained at every level, because a
-    /// new leader may not know the current level yet.
-    pub(crate) fn lists(&self) -> bool {
-        *self.listed || self.has_level(level::INVOCATION_INDEX)
-    }
-
-    /// Returns whether every replica checks the conditions of schedule edits.
-    pub(crate) fn checks_schedule_edits(&self) -> bool {
-        self.has_level(level::CONDITIONAL_SCHEDULE_EDITS)
-    }
-
-    /// Returns whether rows keep the time that a delayed invocation was accepted for.
-    pub(crate) fn keeps_execution_times(&self) -> bool {
-        self.has_level(level::EXECUTION_TIMES)
-    }
-
-    /// Returns whether the entry follows the rules that keep committed messages and limit sizes in bytes.
-    pub(crate) fn has_quotas(&self) -> bool {
-        self.has_level(level::QUOTAS)
-    }
-
-    /// Returns whether an invocation without a journal takes the form that its handler has now.
-    pub(crate) fn changes_forms(&self) -> bool {
-        self.has_level(level::FORM_CHANGES)
-    }
-
     pub(crate) fn now(&self) -> Millis {
         self.now
-    }
-
-    /// Returns the size limits of the entry's format.
-    pub(crate) fn sizes(&self) -> &'static SizeLimits {
-        SizeLimits::of(self.version)
-    }
-
-    /// Returns whether a deployment's call may queue for a key that one of its callers holds.
-    pub(crate) fn queues_cyclic_calls(&self) -> bool {
-        self.has_level(level::QUEUED_CYCLIC_CALLS)
-    }
-
-    /// Returns whether the retained journal of a successful invocation loses the request's credentials.
-    pub(crate) fn drops_credentials(&self) -> bool {
-        self.has_level(level::CREDENTIAL_REMOVAL)
     }
 
     pub(crate) fn leader_term(&self) -> u64 {

@@ -1,5 +1,5 @@
-//! The rows and commands of access control: tokens and the audit log. They exist only in the meta group, from
-//! [`crate::level::ACCESS_TOKENS`] on. Times are in ms since the Unix epoch.
+//! The rows and commands of access control: tokens and the audit log. They exist only in the meta group, from level 11
+//! on. Times are in ms since the Unix epoch.
 
 use std::collections::BTreeMap;
 
@@ -73,13 +73,13 @@ pub struct AccessRow {
     /// The hashes of the latest revoked tokens. Nodes refuse them without consulting a quorum.
     #[prost(bytes = "vec", repeated, tag = "5")]
     pub revoked: Vec<Vec<u8>>,
-    /// The sign-outs from the web UI, by [`EndSession::user`]. Since [`crate::level::SIGN_OUTS`].
+    /// The sign-outs from the web UI, by [`EndSession::user`]. Since level 13.
     #[prost(btree_map = "fixed64, message", tag = "6")]
     pub sign_outs: BTreeMap<u64, UserSignOuts>,
-    /// Counts the session keys since [`crate::level::SESSION_KEY_ROTATION`]. Snapshots may contain a key of generation 0.
+    /// Counts the session keys since level 14. Snapshots may contain a key of generation 0.
     #[prost(uint64, tag = "7")]
     pub key_generation: u64,
-    /// All sessions with an earlier start have ended. Since [`crate::level::SIGN_OUT_EVICTION`].
+    /// All sessions with an earlier start have ended. Since level 14.
     #[prost(uint64, tag = "8")]
     pub sessions_since: u64,
 }
@@ -213,8 +213,7 @@ pub struct AuditBoundsRow {
     /// The last [`AuditBatch::id`] of each node.
     #[prost(btree_map = "uint32, fixed64", tag = "3")]
     pub batches: BTreeMap<u32, u64>,
-    /// The numbers of the entries that await their status or more repeats, by [`AuditRow::request`].
-    /// Since [`crate::level::EARLY_AUDIT`].
+    /// The numbers of the entries that await their status or more repeats, by [`AuditRow::request`]. Since level 14.
     #[prost(btree_map = "fixed64, uint64", tag = "4")]
     pub unfinished: BTreeMap<u64, u64>,
 }
@@ -242,13 +241,13 @@ pub enum AccessAction {
     Used(TokenUses),
     #[prost(message, tag = "6")]
     Audit(AuditBatch),
-    /// Since [`crate::level::SIGN_OUTS`].
+    /// Since level 13.
     #[prost(message, tag = "7")]
     EndSession(EndSession),
-    /// Since [`crate::level::AUDIT_REDACTION`].
+    /// Since level 13.
     #[prost(message, tag = "10")]
     Redact(AuditRedactions),
-    /// Since [`crate::level::SESSION_KEY_ROTATION`].
+    /// Since level 14.
     #[prost(message, tag = "11")]
     RotateKey(SessionKeyRotation),
 }

@@ -1,4 +1,4 @@
-//! The values that the option `authorize` adds to requests and results. Since [`crate::level::AUTHORIZATION`].
+//! The values that the option `authorize` adds to requests and results. Since level 13.
 
 use prost::Message;
 
@@ -47,7 +47,7 @@ pub struct ResultOwner {
     #[prost(bool, tag = "4")]
     pub has_no_effects: bool,
     /// Whether the sender was trusted, so that only `lives` restricts the result. This field and the later ones are
-    /// never set before [`crate::level::KEY_LIVES`].
+    /// never set before level 14.
     #[prost(bool, tag = "5")]
     pub is_trusted: bool,
     /// Whether the machine has yet to add the life of the key to `lives`.

@@ -27,7 +27,7 @@ pub struct ClusterRow {
     /// Log time of its founding.
     #[prost(uint64, tag = "5")]
     pub created_at: u64,
-    /// Counts the changes of deployments. Since [`crate::level::COUNTED_DEPLOYS`].
+    /// Counts the changes of deployments. Since level 14.
     #[prost(uint64, tag = "6")]
     pub deploys: u64,
 }
@@ -200,14 +200,13 @@ pub struct DeploymentRow {
     /// Operator overrides of the manifest's service options. A new registration clears them.
     #[prost(message, repeated, tag = "10")]
     pub overrides: Vec<ServiceOverrides>,
-    /// Metadata supplied at registration, for tools. Since [`crate::level::DEPLOYMENTS`].
+    /// Metadata supplied at registration, for tools. Since level 8.
     #[prost(btree_map = "string, string", tag = "11")]
     pub metadata: BTreeMap<String, String>,
-    /// Whether its handlers receive no credential headers. Proposed only from [`crate::level::CREDENTIAL_REMOVAL`] on.
+    /// Whether its handlers receive no credential headers. Proposed only from level 9 on.
     #[prost(bool, tag = "12")]
     pub withholds_credentials: bool,
-    /// The role with which nodes invoke a Lambda function, or empty. Proposed only from
-    /// [`crate::level::LAMBDA_DEPLOYMENTS`] on.
+    /// The role with which nodes invoke a Lambda function, or empty. Proposed only from level 14 on.
     #[prost(string, tag = "13")]
     pub assume_role_arn: String,
 }

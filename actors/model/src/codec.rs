@@ -22,16 +22,8 @@
 use bytes::Bytes;
 use prost::Message;
 
-/// The version of rows and messages, and the lowest feature level.
+/// The version of rows and messages, and the lowest level of a stored entry.
 pub const VERSION: u8 = 1;
-pub const LEVEL_8: u8 = 8;
-pub const LEVEL_9: u8 = 9;
-pub const LEVEL_10: u8 = 10;
-pub const LEVEL_11: u8 = 11;
-pub const LEVEL_12: u8 = 12;
-pub const LEVEL_13: u8 = 13;
-pub const LEVEL_14: u8 = 14;
-pub const LEVEL_15: u8 = 15;
 pub const LEVEL_16: u8 = 16;
 pub const LEVEL_17: u8 = 17;
 /// The lowest level that a node runs at, which is that of the previous release. Only stored entries have lower ones.
@@ -83,10 +75,12 @@ pub enum CodecError {
     },
 }
 
-/// Returns the version of log entries for a cluster at the level `features`.
+/// Returns the version of new log entries for a cluster at the level `features`, which is at least [`FLOOR`].
+///
+/// Do not pass a stored entry's version through this function to apply it. That entry keeps its own level.
 #[must_use]
 pub fn entry_version(features: u32) -> u8 {
-    u8::try_from(features).unwrap_or(u8::MAX).clamp(VERSION, newest())
+    u8::try_from(features).unwrap_or(u8::MAX).clamp(FLOOR, newest())
 }
 
 #[must_use]
@@ -140,8 +134,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entry_version_is_clamped_to_known_levels() {
-        assert_eq!((entry_version(0), entry_version(1), entry_version(99)), (VERSION, VERSION, KNOWN));
+    fn entry_version_is_between_the_floor_and_the_newest_level() {
+        assert_eq!([0, 1, u32::from(FLOOR) - 1, FLOOR.into()].map(entry_version), [FLOOR; 4]);
+        assert_eq!([KNOWN.into(), 99, u32::MAX].map(entry_version), [KNOWN; 3]);
+    }
+
+    #[test]
+    fn stored_value_below_the_floor_decodes() {
+        let text = "stored".to_owned();
+        for version in VERSION..FLOOR {
+            assert_eq!(decode::<String>("a string", &encode_as(version, &text)), Ok(text.clone()));
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Durable maps and logs, since [`crate::level::COLLECTIONS`].
+//! Durable maps and logs, since level 12.
 //!
 //! A collection has three parts. A field of the object holds its id, the object's row holds its [`CollectionHead`], and
 //! each entry is a row of [`Entries`]. The id never changes, so a collection survives the renaming of its field.
@@ -23,8 +23,7 @@ use crate::table::{Entries, LogRestore, RestoredLogRow, RestoredLogs, Table};
 const REFERENCE: (&str, &str) = (r#"{"$collection":""#, r#"","format":1}"#);
 /// Longest field value that can be a reference, in bytes. It leaves room for the whitespace of an operator's editor.
 const REFERENCE_BYTES_MAX: usize = 128;
-/// The text after the id in a field that also holds entries, which a conversion has not moved to rows. Since
-/// [`crate::level::COLLECTION_CHANGES`].
+/// The text after the id in a field that also holds entries, which a conversion has not moved to rows. Since level 13.
 const REST: &str = r#"","format":2,"rest":"#;
 /// The first byte of an encoded key that is an unsigned integer. Eight bytes follow, big endian.
 pub const UNSIGNED_KEY: u8 = 0x11;
@@ -122,7 +121,7 @@ pub struct CollectionHead {
     #[prost(uint64, tag = "5")]
     pub streamed: u64,
     /// Identifies the invocation of that step, together with the end of the log after its last entry. A later append
-    /// therefore voids it. Since [`crate::level::COLLECTION_CHANGES`].
+    /// therefore voids it. Since level 13.
     #[prost(fixed64, tag = "15")]
     pub stream_tag: u64,
 }
@@ -171,11 +170,11 @@ pub struct CollectionRow {
     /// Bytes of the keys and values of its rows.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
-    /// The restores of a log up to the last restore of its object. Since [`crate::level::STATE_RESTORES`].
+    /// The restores of a log up to the last restore of its object. Since level 14.
     #[prost(message, repeated, tag = "5")]
     pub restores: Vec<LogRestore>,
     /// While a restore stages the collection, the log time at which it is dropped; otherwise 0. It then has no field,
-    /// and its head only counts its rows. Since [`crate::level::STATE_RESTORES`].
+    /// and its head only counts its rows. Since level 14.
     #[prost(uint64, tag = "6")]
     pub staged_until: u64,
 }
@@ -217,7 +216,7 @@ pub struct EntryChange {
     pub value: Option<Bytes>,
 }
 
-/// An operator's changes to the entries of one collection. Since [`crate::level::COLLECTION_CHANGES`].
+/// An operator's changes to the entries of one collection. Since level 13.
 ///
 /// Its encoding follows that of a [`crate::command::StateEdit`] in the input of an edit, so its tags continue that
 /// message's.
@@ -270,8 +269,7 @@ pub enum QueryKind {
     /// Reads entries from below `to` down to `from`.
     Backward = 4,
     /// Reads the id, the counters and the inline entries of the field named `from`. The answer omits the entries and
-    /// sets `more` if they are those of the flow's start. Only shared flows use it, since
-    /// [`crate::level::COLLECTION_CHANGES`].
+    /// sets `more` if they are those of the flow's start. Only shared flows use it, since level 13.
     Field = 5,
 }
 

@@ -49,7 +49,7 @@ pub struct Entry {
     /// the partition saves its state before the entry ([`AppliedRow::cut`](crate::table::AppliedRow::cut)).
     #[prost(uint64, tag = "3")]
     pub cut: u64,
-    /// The limits for these commands; absent for [`Quotas::IMPLIED`], and before [`crate::level::QUOTAS`].
+    /// The limits for these commands; absent for [`Quotas::IMPLIED`], and before level 9.
     #[prost(message, optional, tag = "4")]
     pub quotas: Option<Quotas>,
 }
@@ -106,29 +106,29 @@ pub enum Body {
     /// Changes the cluster. Only [`PartitionId::META`] accepts it.
     #[prost(message, tag = "14")]
     Meta(MetaCommand),
-    /// Since [`crate::level::ERASURE`].
+    /// Since level 13.
     #[prost(message, boxed, tag = "15")]
     Erasure(Box<ErasureCommand>),
-    /// Since [`crate::level::INDEXES`].
+    /// Since level 13.
     #[prost(message, boxed, tag = "16")]
     Index(Box<IndexCommand>),
-    /// Since [`crate::level::FEEDS`].
+    /// Since level 13.
     #[prost(message, tag = "20")]
     Feed(FeedCommand),
-    /// Since [`crate::level::SUBSCRIPTIONS`].
+    /// Since level 14.
     #[prost(message, boxed, tag = "21")]
     Ingest(Box<Ingest>),
-    /// Since [`crate::level::IMPORTS`].
+    /// Since level 14.
     #[prost(message, tag = "25")]
     Import(ImportCommand),
-    /// Since [`crate::level::HANDOVERS`], like the next two.
+    /// Since level 15, like the next two.
     #[prost(message, tag = "26")]
     Handover(Handover),
     #[prost(message, boxed, tag = "27")]
     Relay(Box<Relay>),
     #[prost(message, boxed, tag = "28")]
     Yield(Box<AttemptYield>),
-    /// Since [`crate::level::ACTIVE_BUILDS`].
+    /// Since level 15.
     #[prost(message, tag = "29")]
     Activate(ActiveBuildRow),
 }
@@ -194,7 +194,7 @@ pub struct Target {
     pub priority: i32,
     /// Whether the invocation waits for other code if its argument does not decode, instead of failing. Target
     /// resolution sets this for a message whose argument the accepting code could read, because its sender cannot
-    /// correct it later. The rules ignore it. Never set before [`crate::level::CODE_MARKS`].
+    /// correct it later. The rules ignore it. Never set before level 13.
     #[prost(bool, tag = "8")]
     pub waits_for_code: bool,
     /// Set for the parts of a transaction.
@@ -339,19 +339,17 @@ pub struct Invoke {
     #[prost(bytes = "bytes", tag = "15")]
     pub restarted_from: Bytes,
     /// The token in the invocation's awakeable ids ([`AwakeableId::token`]); empty for handlers without awakeables.
-    /// Ignored in log entries before version [`crate::level::AWAKEABLE_TOKENS`], because the builds that wrote those do
-    /// not read it.
+    /// Ignored in log entries before level 8, because the builds that wrote those do not read it.
     #[prost(bytes = "bytes", tag = "16")]
     pub awakeable_token: Bytes,
     /// The requests of the [later parts](PartLink::later), without their headers and links.
     #[prost(message, repeated, tag = "17")]
     pub parts: Vec<Invoke>,
-    /// For one of [`Turn::sends`], the number of [`Turn::cancels`] that precede it. Never set before
-    /// [`crate::level::ORDERED_CANCELS`].
+    /// For one of [`Turn::sends`], the number of [`Turn::cancels`] that precede it. Never set before level 14.
     #[prost(uint32, tag = "18")]
     pub earlier_cancels: u32,
     /// Whether this is a [named timer](crate::timer). `idempotency_key` then holds its name, and the id is fresh. Never
-    /// set before [`crate::level::NAMED_TIMERS`].
+    /// set before level 14.
     #[prost(bool, tag = "19")]
     pub is_timer: bool,
     /// Random number that all copies of one client request share, where other requests can have the same id; 0
@@ -431,16 +429,16 @@ pub struct Turn {
     /// As [`crate::table::InvocationRow::incarnation`]; ignored with `accept`.
     #[prost(uint64, tag = "8")]
     pub incarnation: u64,
-    /// Binary ids of the invocations to cancel. Ignored before [`crate::level::PROMPT_CANCELLATION`].
+    /// Binary ids of the invocations to cancel. Ignored before level 8.
     #[prost(bytes = "bytes", repeated, tag = "9")]
     pub cancels: Vec<Bytes>,
-    /// Since [`crate::level::COLLECTIONS`].
+    /// Since level 12.
     #[prost(message, repeated, tag = "10")]
     pub collections: Vec<CollectionChange>,
-    /// Since [`crate::level::ERASURE`].
+    /// Since level 13.
     #[prost(message, optional, boxed, tag = "11")]
     pub removal: Option<Box<Removal>>,
-    /// The unique indexes whose fields the turn sets. Since [`crate::level::TRANSACTIONS`].
+    /// The unique indexes whose fields the turn sets. Since level 13.
     #[prost(message, repeated, tag = "12")]
     pub unique: Vec<IndexDefinition>,
 }
@@ -464,7 +462,7 @@ pub struct StateEdit {
 /// Marks a [`StateEdit`] that `migrate` has computed. Its encoding follows that of the edit.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MigrationMark {
-    /// Whether new unique values are recorded without a check. Since [`crate::level::STATE_READERS`].
+    /// Whether new unique values are recorded without a check. Since level 14.
     #[prost(bool, tag = "6")]
     pub is_migration: bool,
 }
@@ -474,11 +472,10 @@ pub struct MigrationMark {
 pub struct Outcome {
     #[prost(oneof = "OutcomeKind", tags = "1, 2")]
     pub kind: Option<OutcomeKind>,
-    /// Set if the handler authorizes or has read its caller. Since [`crate::level::AUTHORIZATION`].
+    /// Set if the handler authorizes or has read its caller. Since level 13.
     #[prost(message, optional, boxed, tag = "70")]
     pub owner: Option<Box<ResultOwner>>,
-    /// Whether the failure is a flow's own wording of the cancellation that it received. Since
-    /// [`crate::level::RECEIVED_CANCELS`].
+    /// Whether the failure is a flow's own wording of the cancellation that it received. Since level 16.
     #[prost(bool, tag = "71")]
     pub is_reworded_cancellation: bool,
 }
@@ -559,21 +556,21 @@ pub struct Append {
     /// has no versions.
     #[prost(string, tag = "7")]
     pub version: String,
-    /// The unique indexes that the code declares, if the messages set state. Since [`crate::level::TRANSACTIONS`].
+    /// The unique indexes that the code declares, if the messages set state. Since level 13.
     #[prost(message, repeated, tag = "8")]
     pub unique: Vec<IndexDefinition>,
     /// Whether the leader only clears [`crate::table::InvocationRow::is_withdrawable`], before it runs the attempt.
     #[prost(bool, tag = "9")]
     pub confirms_start: bool,
     /// Whether the leader ends the flow as cancelled, because it has not begun this attempt and never will. Since
-    /// [`crate::level::UNSTARTED_CANCELS`].
+    /// level 16.
     #[prost(bool, tag = "10")]
     pub ends_unstarted: bool,
     /// Whether the flow runs no step after these messages, until it receives a notification that it has not `seen`.
-    /// Ignored before [`crate::level::IDLE_MARKS`].
+    /// Ignored before level 16.
     #[prost(bool, tag = "11")]
     pub is_idle: bool,
-    /// The [`Outcome::owner`], as far as the attempt knows it. Ignored before [`crate::level::AUTHORIZATION`].
+    /// The [`Outcome::owner`], as far as the attempt knows it. Ignored before level 13.
     #[prost(message, optional, boxed, tag = "70")]
     pub owner: Option<Box<ResultOwner>>,
 }
@@ -639,8 +636,7 @@ pub struct AttemptFailed {
     /// failing.
     #[prost(message, optional, boxed, tag = "11")]
     pub registered: Option<Box<HandlerForm>>,
-    /// Set by native flows. With `uncounted`, no step has failed in this attempt. Since
-    /// [`crate::level::STEP_RETRIES`].
+    /// Set by native flows. With `uncounted`, no step has failed in this attempt. Since level 14.
     #[prost(message, optional, boxed, tag = "20")]
     pub retries: Option<Box<crate::retries::StepRetries>>,
 }
@@ -775,13 +771,13 @@ pub enum OutboxBody {
     /// Sends the target's result to the sink, or reports that it has none yet.
     #[prost(message, tag = "6")]
     Peek(Attach),
-    /// Since [`crate::level::SHARED_LIMITS`].
+    /// Since level 12.
     #[prost(message, boxed, tag = "7")]
     Permit(Box<PermitMessage>),
-    /// Since [`crate::level::ERASURE`].
+    /// Since level 13.
     #[prost(message, boxed, tag = "8")]
     Erase(Box<ErasureMessage>),
-    /// Since [`crate::level::TRANSACTIONS`].
+    /// Since level 13.
     #[prost(message, boxed, tag = "9")]
     Claim(Box<ClaimMessage>),
 }

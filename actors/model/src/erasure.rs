@@ -1,4 +1,4 @@
-//! The deletion of objects and the erasure of keys. Since [`crate::level::ERASURE`].
+//! The deletion of objects and the erasure of keys. Since level 13.
 //!
 //! One partition starts an erasure and sends it to all others. Each of them removes its own rows in chunks. Only the
 //! messages and the rows of unfinished erasures name the keys, so no trace of them remains in the tables afterwards.
@@ -217,7 +217,7 @@ pub struct ErasureMessage {
     pub to: u64,
     #[prost(message, required, tag = "2")]
     pub erasure: Erasure,
-    /// Set for a handler's erasure. Since [`crate::level::COMPLETE_ERASURES`].
+    /// Set for a handler's erasure. Since level 14.
     #[prost(message, optional, tag = "3")]
     pub marker: Option<ErasureMarker>,
     /// Whether it only reports that the keys in the sender's partition request no more permits. Since the same level.
@@ -284,7 +284,7 @@ pub struct ErasureCommand {
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub audited: Vec<Bytes>,
     /// Binary ids of postponed transactions to erase, because an operator is about to erase the key of a later part.
-    /// Since [`crate::level::POSTPONED_TURNS`].
+    /// Since level 14.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub postponed: Vec<Bytes>,
 }
@@ -294,7 +294,7 @@ pub struct ErasureCommand {
 #[repr(i32)]
 pub enum ErasurePhase {
     Schedules = 0,
-    /// The tenants of rate limits. Since [`crate::level::COMPLETE_ERASURES`].
+    /// The tenants of rate limits. Since level 14.
     Tenants = 16,
     Invocations = 1,
     Results = 2,
@@ -376,7 +376,7 @@ pub struct ErasureRow {
     /// Invocations that have had to wait for the end.
     #[prost(uint64, tag = "4")]
     pub held: u64,
-    /// Finds the crash records of a node that was down. Set in the partitions of the keys, since [`crate::level::HOLDS`].
+    /// Finds the crash records of a node that was down. Set in the partitions of the keys, since level 14.
     #[prost(message, optional, tag = "5")]
     pub facts: Option<UnauditedRow>,
 }
@@ -413,7 +413,7 @@ pub struct UnauditedRow {
     /// The handler that started it, as `Service/handler`; empty for an operator.
     #[prost(string, tag = "3")]
     pub handler: String,
-    /// Finds the holds of the erased keys after a restart. Since [`crate::level::HOLDS`].
+    /// Finds the holds of the erased keys after a restart. Since level 14.
     #[prost(message, optional, tag = "4")]
     pub digest: Option<SelectionDigest>,
 }

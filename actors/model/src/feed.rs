@@ -1,4 +1,4 @@
-//! Feeds list the data of a service in the order of its last change. Since [`crate::level::FEEDS`].
+//! Feeds list the data of a service in the order of its last change. Since level 13.
 //!
 //! A *subject* is an object, a collection or an entry. It has at most one row in [`FeedChanges`], and each change moves
 //! that row to the partition's next number. The row holds no state, so a reader looks up the current one. The row of a
@@ -99,7 +99,7 @@ pub struct FeedRow {
     pub cursor: Bytes,
     #[prost(uint64, tag = "7")]
     pub created_at: u64,
-    /// The places into which projections have copied the feed. Since [`crate::level::PROJECTED_FEEDS`].
+    /// The places into which projections have copied the feed. Since level 14.
     #[prost(string, repeated, tag = "9")]
     pub locations: Vec<String>,
 }

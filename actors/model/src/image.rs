@@ -1,5 +1,4 @@
-//! The whole state of one object as it is stored, and the edit that restores it. Since
-//! [`crate::level::STATE_RESTORES`].
+//! The whole state of one object as it is stored, and the edit that restores it. Since level 14.
 
 use std::ops::ControlFlow;
 

@@ -1,4 +1,4 @@
-//! The data that `abide import` moves from a Restate server, the *source*. Since [`crate::level::IMPORTS`].
+//! The data that `abide import` moves from a Restate server, the *source*. Since level 14.
 //!
 //! An invocation that has started on the source finishes there. A *placeholder* keeps its id here, and its key is
 //! *away*: clients are refused, and the messages of handlers wait. A request can be repeated.

@@ -1,4 +1,4 @@
-//! Indexes find objects by the values of their fields. Since [`crate::level::INDEXES`].
+//! Indexes find objects by the values of their fields. Since level 13.
 //!
 //! An index's id is the hash of its definition. Changed code therefore builds a new version beside the old one, and
 //! each build reads the version that it declares.
@@ -57,7 +57,7 @@ pub struct IndexField {
     /// The variants of an enum, in ascending order.
     #[prost(message, repeated, tag = "4")]
     pub variants: Vec<IndexVariant>,
-    /// Whether times may have all formats of [`standard_time`]. Since [`crate::level::LENIENT_TIMES`].
+    /// Whether times may have all formats of [`standard_time`]. Since level 14.
     #[prost(bool, tag = "14")]
     pub has_lenient_times: bool,
     /// Whether the field's type lacks null, so that queries refuse it.
@@ -223,7 +223,7 @@ pub struct IndexDefinitionRow {
     /// The row key of the next object whose claim is recorded or released, until that walk ends.
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub claim_cursor: Option<Bytes>,
-    /// Whether some stored value of any partition may still lack its claim. Since [`crate::level::POSTPONED_TURNS`].
+    /// Whether some stored value of any partition may still lack its claim. Since level 14.
     #[prost(bool, tag = "8")]
     pub lacks_claims: bool,
     /// Log time of the latest command to add the index. Each node sends one when it starts.

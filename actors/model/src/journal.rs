@@ -10,8 +10,6 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::id::InvocationId;
-use crate::level;
-use crate::limits::{ORDERED_PACKED_JOURNAL_BYTES_MAX, PACKED_JOURNAL_BYTES_MAX};
 use crate::table::{JournalRow, Journals};
 use crate::view::{RawView, ReadError, View};
 
@@ -24,12 +22,10 @@ struct PackedJournal {
     entries: Vec<JournalRow>,
 }
 
-/// Returns whether an entry of the feature level `version` packs a journal of this size.
+/// Returns an upper bound of the bytes that [`pack`] produces for a journal of this size.
 #[must_use]
-pub fn is_packable(version: u8, entry_count: u32, payload_bytes: u64) -> bool {
-    let bytes_max =
-        if version >= level::ORDERED_RESULTS { ORDERED_PACKED_JOURNAL_BYTES_MAX } else { PACKED_JOURNAL_BYTES_MAX };
-    payload_bytes + u64::from(entry_count) * PACKED_ENTRY_OVERHEAD_BYTES <= bytes_max
+pub fn packed_bytes(entry_count: u32, payload_bytes: u64) -> u64 {
+    payload_bytes + u64::from(entry_count) * PACKED_ENTRY_OVERHEAD_BYTES
 }
 
 #[must_use]

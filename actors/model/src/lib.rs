@@ -14,7 +14,7 @@
 //! - [`journal`]: the two stored forms of a journal
 //! - [`restart`]: the origin of a restarted or redriven flow
 //! - [`handover`], [`active_build`]: planned moves of a leader; the build that runs a partition
-//! - [`codec`], [`level`]: the envelope of stored values; the feature level of each rule
+//! - [`codec`], [`level`]: the envelope of stored values; the gates of this release's new rules
 //! - [`limits`], [`setting`]: limits and cluster settings
 //! - [`error`], [`causes`]: codes of public errors; the text of an error and its causes
 //! - [`wording`]: the stored messages that code must recognize

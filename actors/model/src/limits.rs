@@ -78,17 +78,18 @@ pub const PERMITS_PER_INVOCATION_MAX: usize = 1_024;
 pub const LIMITS_PER_STEP_MAX: usize = 4;
 /// Largest result of a watched handler, in bytes. Each watcher may buffer a copy.
 pub const WATCHED_BYTES_MAX: usize = 2 << 20;
-/// Journal entries at which a flow that was accepted before [`crate::level::QUOTAS`] is cancelled. Later flows have
+/// Journal entries at which a flow that was accepted before level 9 is cancelled. Later flows have
 /// [`crate::quota::JOURNAL_BYTES`] instead.
 pub const JOURNAL_ENTRIES_MAX: u32 = 10_000;
 /// Additional journal entries that a cancelled flow may use for compensation before it fails.
 pub const JOURNAL_ENTRIES_TO_END: u32 = 1_000;
 /// Journal entries reserved for the flow itself. External signals cannot use them.
 pub const JOURNAL_ENTRIES_FOR_FLOW: u32 = 1_000;
-/// Maximum size of a journal that is stored in its completion row, as counted by [`crate::journal::is_packable`].
-pub const PACKED_JOURNAL_BYTES_MAX: u64 = 16 << 10;
-/// The same since [`crate::level::ORDERED_RESULTS`]. It fits a journal that reads and writes a state of 16 KiB.
+/// Maximum size of a journal that is stored in its completion row, as counted by [`crate::journal::packed_bytes`]. It
+/// fits a journal that reads and writes a state of 16 KiB.
 pub const ORDERED_PACKED_JOURNAL_BYTES_MAX: u64 = 48 << 10;
+/// The same in log entries before level 16.
+pub const PACKED_JOURNAL_BYTES_MAX: u64 = 16 << 10;
 /// Maximum consecutive steps of a flow with `eager_steps` that have started and lack a committed result.
 pub const UNCOMMITTED_STEPS_MAX: usize = 16;
 /// Maximum bytes of uncommitted results beside which such a step starts.

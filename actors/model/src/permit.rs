@@ -1,4 +1,4 @@
-//! Limits that hold for the whole cluster, and their permits. Since [`crate::level::SHARED_LIMITS`].
+//! Limits that hold for the whole cluster, and their permits. Since level 12.
 //!
 //! One partition keeps the queue and the holders of a limit. An invocation records its claims in its own row, so that
 //! its partition can return them when it ends.
@@ -95,7 +95,7 @@ pub struct LimitId {
     pub tenant: String,
     pub is_rate: bool,
     /// Distinguishes rate limits with different periods. The limit's partition assigns it. Always 0 for a concurrency
-    /// limit, and before [`crate::level::LIMIT_CHANGES`]. An [alias](LimitId::alias) adds [`RATE_WINDOWS_MAX`].
+    /// limit, and before level 13. An [alias](LimitId::alias) adds [`RATE_WINDOWS_MAX`].
     pub window: u8,
 }
 
@@ -158,14 +158,12 @@ pub struct PermitRequest {
     /// hold already.
     #[prost(bool, tag = "4")]
     pub is_first: bool,
-    /// Whether the attempt that made an `ACQUIRE` also journals those for a limit of 0. Since
-    /// [`crate::level::LIMIT_CHANGES`].
+    /// Whether the attempt that made an `ACQUIRE` also journals those for a limit of 0. Since level 13.
     #[prost(bool, tag = "6")]
     pub allows_zero: bool,
 }
 
-/// A payload of [`crate::protocol::Code::STEP_PERMITTED`] that refuses a step's request. Since
-/// [`crate::level::LIMIT_CHANGES`].
+/// A payload of [`crate::protocol::Code::STEP_PERMITTED`] that refuses a step's request. Since level 13.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct StepRefusal {
     #[prost(uint32, tag = "1")]
@@ -183,13 +181,12 @@ pub struct StepRelease {
     /// Whether the step has only started, so that it keeps its permits of concurrency limits.
     #[prost(bool, tag = "2")]
     pub rates_only: bool,
-    /// Whether the step has not started, so that its permits of rate limits are free at once. Since
-    /// [`crate::level::PERMIT_RECOVERY`].
+    /// Whether the step has not started, so that its permits of rate limits are free at once. Since level 13.
     #[prost(bool, tag = "4")]
     pub is_unused: bool,
 }
 
-/// The limit that today's code names for a journaled `ACQUIRE`. Since [`crate::level::LIMIT_CHANGES`].
+/// The limit that today's code names for a journaled `ACQUIRE`. Since level 13.
 ///
 /// It is a payload of [`crate::protocol::Code::STEP_RELEASE`], which older rules ignore for a completion that is not a
 /// step's.
@@ -218,7 +215,7 @@ pub struct PermitClaim {
     pub for_step: bool,
     #[prost(bool, tag = "4")]
     pub granted: bool,
-    /// Log time of the request, or 0 before [`crate::level::PERMIT_WAIT_TIMES`].
+    /// Log time of the request, or 0 before level 16.
     #[prost(uint64, tag = "5")]
     pub since: u64,
 }
@@ -226,15 +223,14 @@ pub struct PermitClaim {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum PermitAction {
-    /// Joins the queue. From [`crate::level::PERMIT_RECOVERY`] on, a repeated request only repeats its grant.
+    /// Joins the queue. From level 13 on, a repeated request only repeats its grant.
     Request = 0,
     /// Returns a permit, or leaves the queue.
     Release = 1,
     Grant = 2,
-    /// Changes the numbers of the limit, and keeps the claimant's place. Since [`crate::level::LIMIT_CHANGES`].
+    /// Changes the numbers of the limit, and keeps the claimant's place. Since level 13.
     Update = 3,
-    /// Like `Release`, for a permit that was not used: a rate limit frees it at once. Since
-    /// [`crate::level::PERMIT_RECOVERY`].
+    /// Like `Release`, for a permit that was not used: a rate limit frees it at once. Since level 13.
     Withdraw = 4,
 }
 
@@ -296,10 +292,10 @@ pub struct LimitRow {
     /// The position of the next claimant.
     #[prost(uint64, tag = "7")]
     pub tail: u64,
-    /// Since [`crate::level::LIMIT_CHANGES`].
+    /// Since level 13.
     #[prost(message, optional, tag = "8")]
     pub inherited: Option<InheritedPermits>,
-    /// Whether [`LimitId::alias`] has a row. This and the next fields exist since [`crate::level::COMPLETE_ERASURES`].
+    /// Whether [`LimitId::alias`] has a row. This and the next fields exist since level 14.
     #[prost(bool, tag = "9")]
     pub has_alias: bool,
     /// Whether the tenant has an erased key as a word, and no request has followed the erasure.

@@ -146,9 +146,10 @@ impl Code {
         (0x0400..0x8000).contains(&self.0)
     }
 
-    /// Returns whether handlers may send this only from [`crate::level::NATIVE_MESSAGES`] on.
+    /// Returns whether this is a message for collections, permits or the output of a running step, which only native
+    /// flows send.
     #[must_use]
-    pub fn needs_level_12(self) -> bool {
+    pub fn concerns_collections_or_permits(self) -> bool {
         matches!(self.0, 0x00F0..=0x00F2 | 0x7F00..=0x7F02)
     }
 

@@ -12,7 +12,7 @@ use crate::limits::MAILBOX_MAX;
 use crate::setting::Setting;
 pub use crate::setting::{FLOW_MEMORY, JOURNAL_BYTES, MAILBOX, STATE_BYTES};
 
-/// The settings of this module. Builds before [`crate::level::QUOTAS`] do not know them.
+/// The settings of this module. Log entries before level 9 cannot change them.
 pub const SETTINGS: [Setting; 4] = [MAILBOX, STATE_BYTES, JOURNAL_BYTES, FLOW_MEMORY];
 
 /// Bytes that each journal entry counts in addition to its payload. This also bounds the number of rows that one

@@ -1,12 +1,12 @@
-//! The origin of a flow that repeats another one, since [`crate::level::RESTART_ORIGINS`].
+//! The origin of a flow that repeats another one, since level 13.
 
 use bytes::Bytes;
 use prost::Message;
 
 use crate::id::InvocationId;
 
-/// The name of a journal entry that stores the default of a missing field, since [`crate::level::STATE_READERS`]. A replay
-/// skips it and reads the stored field, so it does not bind a restart.
+/// The name of a journal entry that stores the default of a missing field, since level 14. A replay skips it and reads
+/// the stored field, so it does not bind a restart.
 pub const DEFAULT_ENTRY: &str = "default value";
 
 /// Follows the [`crate::protocol::Input`] in entry 0 of a restarted or redriven flow, so its tags continue that

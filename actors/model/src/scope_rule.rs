@@ -1,4 +1,4 @@
-//! Concurrency rules for the flows of deployments, by scope and limit key. Since [`crate::level::SCOPE_RULES`].
+//! Concurrency rules for the flows of deployments, by scope and limit key. Since level 14.
 //!
 //! An invocation with the scope `s` and the limit key `a/b` has three paths: `s/a/b`, `s/a` and `s`. Each path that a
 //! rule matches is a tenant of the cluster-wide limit [`LIMIT_NAME`].

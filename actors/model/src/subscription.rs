@@ -1,4 +1,4 @@
-//! Subscriptions, which turn the records of Kafka topics into invocations. Since [`crate::level::SUBSCRIPTIONS`].
+//! Subscriptions, which turn the records of Kafka topics into invocations. Since level 14.
 //!
 //! The meta group stores the definitions. A *source* is one topic partition of one subscription. Its *home* partition
 //! stores its offset, in the same commit as the invocations ([`Ingest`]).

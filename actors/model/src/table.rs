@@ -225,7 +225,7 @@ table! {
     |key, _value| RowOwner::invocation(*key)
 }
 table! {
-    /// Retained results in the order of their expiry. Since [`crate::level::ORDERED_RESULTS`].
+    /// Retained results in the order of their expiry. Since level 16.
     Results, 0x4C, "results", (Millis, InvocationId) => CompletionRow,
     |key, out| { out.u64(key.0.0); out.invocation(key.1); },
     |parts| { Some((Millis(parts.u64()?), parts.invocation()?)) },
@@ -298,13 +298,13 @@ table! {
 }
 table! {
     /// The row exists while a new leader has work of earlier ones left to find, or while the leader hands over. Since
-    /// [`crate::level::CHUNKED_TAKEOVER`].
+    /// level 13.
     Takeovers, 0x1B, "takeovers", () => TakeoverRow,
     |_key, _out| {}, |_parts| { Some(()) },
     |_key, _value| RowOwner::Discarded
 }
 table! {
-    /// The row exists while only one build may run the partition's code. Since [`crate::level::ACTIVE_BUILDS`].
+    /// The row exists while only one build may run the partition's code. Since level 15.
     ActiveBuilds, 0x1C, "active builds", () => crate::active_build::ActiveBuildRow,
     |_key, _out| {}, |_parts| { Some(()) },
     |_key, _value| RowOwner::Discarded
@@ -505,7 +505,7 @@ table! {
 }
 
 table! {
-    /// This table and the two after it exist since [`crate::level::COMPLETE_ERASURES`].
+    /// This table and the two after it exist since level 14.
     ErasureSpreads, 0x25, "erasure spreads", ErasureId => ErasureSpreadRow,
     |key, out| { Erasures::write_key(key, out); }, |parts| { Erasures::read_key(parts) },
     |_key, _value| RowOwner::AllChildren
@@ -525,14 +525,14 @@ table! {
 }
 
 table! {
-    /// The idempotency keys of the orders of the last day. Since [`crate::level::RECEIPTS`].
+    /// The idempotency keys of the orders of the last day. Since level 11.
     Receipts, 0x28, "receipts", InvocationId => Receipt,
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
     |_key, _value| RowOwner::AllChildren
 }
 
 table! {
-    /// The entries of collections. This table and the three after it exist since [`crate::level::COLLECTIONS`].
+    /// The entries of collections. This table and the three after it exist since level 12.
     Entries, 0x29, "entries", (ObjectId, CollectionId, Bytes) => EntryRow,
     |key, out| { collection::write_row_key(out, &key.0, key.1, &key.2); },
     |parts| { read_collection(parts).map(|(object, id)| (object, id, Bytes::copy_from_slice(parts.rest()))) },
@@ -544,7 +544,7 @@ table! {
     |key, _value| RowOwner::Hash(key.partition_key())
 }
 table! {
-    /// The rates that an erasure finds under each of [`LimitId::words`]. Since [`crate::level::COMPLETE_ERASURES`].
+    /// The rates that an erasure finds under each of [`LimitId::words`]. Since level 14.
     TenantWords, 0x37, "tenant words", (String, LimitId) => Empty,
     |key, out| { out.text(&key.0); write_limit(&key.1, out); }, |parts| { Some((parts.text()?, read_limit(parts)?)) },
     |key, _value| RowOwner::Hash(key.1.partition_key())
@@ -571,7 +571,7 @@ table! {
 }
 
 table! {
-    /// This table and the two after it exist since [`crate::level::FEEDS`].
+    /// This table and the two after it exist since level 13.
     FeedDefinitions, 0x2D, "feed definitions", String => FeedRow,
     |key, out| { out.text(key); }, |parts| { parts.text() },
     |_key, _value| RowOwner::AllChildren
@@ -607,7 +607,7 @@ table! {
 }
 
 table! {
-    /// The erasures of the last days. This table and the four after it exist since [`crate::level::ERASURE`].
+    /// The erasures of the last days. This table and the four after it exist since level 13.
     Erasures, 0x31, "erasures", ErasureId => ErasureRow,
     |key, out| { out.rest(&key.0.to_be_bytes()); }, |parts| { ErasureId::from_bytes(parts.rest()) },
     |_key, _value| RowOwner::AllChildren
@@ -636,20 +636,20 @@ table! {
     |_key, _value| RowOwner::FirstChild
 }
 table! {
-    /// Since [`crate::level::ORDERED_TRANSACTIONS`].
+    /// Since level 15.
     TransactionLines, 0x4B, "transaction lines", InvocationId => LineRow,
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
     |key, _value| RowOwner::invocation(*key)
 }
 table! {
-    /// Since [`crate::level::NAMED_TIMERS`].
+    /// Since level 14.
     NamedTimers, 0x36, "named timers", InvocationId => NamedTimerRow,
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
     |key, _value| RowOwner::invocation(*key)
 }
 
 table! {
-    /// This table and the two after it exist since [`crate::level::INDEXES`].
+    /// This table and the two after it exist since level 13.
     IndexDefinitions, 0x38, "index definitions", IndexId => IndexDefinitionRow,
     |key, out| { out.u64(key.0); }, |parts| { parts.u64().map(IndexId) },
     |_key, _value| RowOwner::AllChildren
@@ -668,7 +668,7 @@ table! {
 }
 
 table! {
-    /// This table and the three after it exist since [`crate::level::TRANSACTIONS`].
+    /// This table and the three after it exist since level 13.
     LaterParts, 0x3B, "later parts", InvocationId => LaterPartsRow,
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
     |key, _value| RowOwner::invocation(*key)
@@ -693,7 +693,7 @@ table! {
 }
 
 table! {
-    /// This table and the next exist since [`crate::level::SUBSCRIPTIONS`].
+    /// This table and the next exist since level 14.
     Subscriptions, 0x3F, "subscriptions", () => SubscriptionsRow,
     |_key, _out| {}, |_parts| { Some(()) },
     |_key, _value| RowOwner::Meta
@@ -707,14 +707,14 @@ table! {
 }
 
 table! {
-    /// Since [`crate::level::SCOPE_RULES`].
+    /// Since level 14.
     ScopeRules, 0x44, "scope rules", () => ScopeRulesRow,
     |_key, _out| {}, |_parts| { Some(()) },
     |_key, _value| RowOwner::Meta
 }
 
 table! {
-    /// This table and the next two exist since [`crate::level::IMPORTS`].
+    /// This table and the next two exist since level 14.
     ImportLinks, 0x45, "import links", InvocationId => ImportLinkRow,
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
     |key, _value| RowOwner::invocation(*key)
@@ -791,8 +791,7 @@ pub enum Expiry {
     Entries(Box<EntryRange>),
     /// The use of a rate limit's permit. The number distinguishes uses that end at the same time.
     Permit(Box<LimitId>, u64),
-    /// The pause before the flows that wait for permits are woken, from this id on. Since
-    /// [`crate::level::PERMIT_RECOVERY`].
+    /// The pause before the flows that wait for permits are woken, from this id on. Since level 13.
     Waiters(InvocationId),
     /// The next chunk of a row of [`ActiveErasures`]. The step distinguishes chunks that are due at the same time.
     Erasure { number: u64, step: u64 },

@@ -1,4 +1,4 @@
-//! A transaction runs turns of several objects, and commits all of them or none. Since [`crate::level::TRANSACTIONS`].
+//! A transaction runs turns of several objects, and commits all of them or none. Since level 13.
 //!
 //! Each turn is a *part*. The parts run in *key order*, which is the same for all transactions. The first part
 //! represents the transaction: it has the id, the result and the requests of the later parts. A *position* is a part's
@@ -65,7 +65,7 @@ pub struct PartLink {
     #[prost(message, optional, tag = "4")]
     pub refusal: Option<Failure>,
     /// Time that later parts wait for their keys, in ms. It is 0 in a first part until it grows, and in all parts
-    /// before [`crate::level::POSTPONED_TURNS`]. Less than [`crate::limits::PART_WAIT_MS`] applies only behind a flow.
+    /// before level 14. Less than [`crate::limits::PART_WAIT_MS`] applies only behind a flow.
     #[prost(uint64, tag = "5")]
     pub patience_ms: u64,
 }
@@ -140,8 +140,7 @@ pub struct PreparedRow {
     /// Whether a cancellation or a kill was forwarded. A failure then leaves no dead letter.
     #[prost(bool, tag = "4")]
     pub is_cancelled: bool,
-    /// Whether an erasure of a later part's key has begun, so that the transaction must not try again. Since
-    /// [`crate::level::COMPLETE_ERASURES`].
+    /// Whether an erasure of a later part's key has begun, so that the transaction must not try again. Since level 14.
     #[prost(bool, tag = "5")]
     pub is_erased: bool,
 }

@@ -44,7 +44,7 @@ mod tests {
         assert_eq!(WITHHELD_MESSAGE, withheld);
     }
 
-    /// Dead letters keep these texts, and the released tests of the SDK pin their source.
+    /// Dead letters keep these texts, and the tests of the SDK pin their source.
     #[test]
     fn unreadable_argument_in_a_dead_letter_differs_from_own_errors() {
         let is_unreadable = |text| is_unreadable_argument(&Failure::new(400, text));

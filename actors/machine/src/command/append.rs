@@ -16,7 +16,6 @@ use abide_model::command::{Append, FlowMessage, Outcome, Target};
 use abide_model::effect::{Effect, RuleWarning};
 use abide_model::erasure::Removal;
 use abide_model::id::{InvocationId, ObjectId};
-use abide_model::level;
 use abide_model::protocol::{Code, Failure, Output, OutputResult, PlainCommand, RawMessage};
 use abide_model::table::{Empty, InvocationRow, Journals, Status};
 use abide_model::trace::SpanOutcome;
@@ -24,6 +23,7 @@ use abide_model::view::ReadError;
 use prost::Message as _;
 
 use crate::decoded::{DecodedFlow, StepEntry};
+use crate::history;
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::index::unique;
 use crate::rule::{accept, cancel_outcome, complete, erasure, named_timer, notify, removal, signal, start, trace};
@@ -79,7 +79,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> 
         named_timer::confirm_start(txn, id, *row);
         return Ok(());
     }
-    if append.ends_unstarted && txn.has_level(level::UNSTARTED_CANCELS) {
+    if append.ends_unstarted && txn.has_level(history::UNSTARTED_CANCELS) {
         return signal::end_unstarted(txn, id, &row);
     }
     let exclusive = row.target.as_ref().is_some_and(|target| target.writable_object().is_some());
@@ -94,13 +94,13 @@ pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> 
         last_step,
         output: None,
     };
-    attempt.row.idle_from = if append.is_idle && txn.has_level(level::IDLE_MARKS) { append.seen } else { 0 };
+    attempt.row.idle_from = if append.is_idle && txn.has_level(history::IDLE_MARKS) { append.seen } else { 0 };
     let names_code = !append.version.is_empty();
     // The first append pins the version, because the journal now depends on that code.
     if attempt.row.version.is_none() && names_code {
         attempt.row.version = Some(append.version);
     }
-    if txn.has_level(level::AUTHORIZATION) {
+    if txn.has_level(history::AUTHORIZATION) {
         let needs_life = append.owner.as_ref().is_some_and(|owner| owner.needs_life);
         crate::rule::caller::update_owner(&mut attempt.row, append.owner);
         if attempt.row.standby.is_some() && !crate::rule::id_reuse::has_no_effects(&attempt.row) {
@@ -178,7 +178,7 @@ fn step(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, message: FlowMessage)
             return Ok(Err(Violation(quota::journal_pause(txn))));
         }
         let failure = quota::journal_failure(txn, &attempt.row);
-        if !txn.has_level(level::FULL_JOURNAL_FAILS) {
+        if !txn.has_level(history::FULL_JOURNAL_FAILS) {
             return Ok(Err(Violation(failure)));
         }
         if quota::is_exhausted(txn, &attempt.row) {
@@ -195,7 +195,7 @@ fn step(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, message: FlowMessage)
     }
     match raw.code {
         Code::PROPOSE_RUN_COMPLETION => return plain::run_completion(txn, attempt, &raw),
-        Code::STEP_FAILED if txn.has_level(level::STEP_RETRIES) => {
+        Code::STEP_FAILED if txn.has_level(history::STEP_RETRIES) => {
             let Ok(step) = raw.decode() else { return Ok(Err(Violation::new("a StepFailed does not decode"))) };
             attempt.row.retries.get_or_insert_default().insert(step);
             start::report_failure(txn, attempt.id, &attempt.row);
@@ -203,7 +203,9 @@ fn step(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, message: FlowMessage)
         }
         // The attempt can learn of the level before this leader does. No earlier build sends the message.
         Code::STEP_FAILED => return Ok(Ok(AppendStep::Continue)),
-        code if code.needs_level_12() && txn.has_level(level::NATIVE_MESSAGES) => return native(txn, attempt, raw),
+        code if code.concerns_collections_or_permits() && txn.has_level(history::NATIVE_MESSAGES) => {
+            return native(txn, attempt, raw);
+        }
         code if !code.is_command() || code == Code::INPUT => {
             return Ok(Err(Violation::new(format!("a handler may not send {code}"))));
         }

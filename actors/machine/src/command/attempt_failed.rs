@@ -24,13 +24,13 @@ use abide_model::command::{AttemptFailed, Form, Next, Outcome, Target};
 use abide_model::effect::{Answer, Effect};
 use abide_model::error::{HANDLER_HELD, INVALID_REQUEST};
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_model::table::{Empty, InvocationRow, Invocations, Objects, Status, TimerKey};
 use abide_model::trace::SpanOutcome;
 use abide_model::transaction::Obstacle;
 use abide_model::view::ReadError;
 
+use crate::history;
 use crate::rule::accept::{self, First};
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::control::kept;
@@ -91,7 +91,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, request: u64, failed: AttemptFailed) -> R
         return complete::complete(txn, id, &row, Outcome::failure(failure), EndCause::Order, Record::Retained);
     }
     // A queued turn runs without a start, so its attempt has no number yet.
-    if matches!(row.status, Some(Status::Queued(_))) && txn.has_level(level::FIRST_TURN_ATTEMPTS) {
+    if matches!(row.status, Some(Status::Queued(_))) && txn.has_level(history::FIRST_TURN_ATTEMPTS) {
         start::count_attempt(txn, &mut row);
     }
     if !failed.uncounted {
@@ -123,7 +123,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, request: u64, failed: AttemptFailed) -> R
         Some(Next::RetryAfter(ms)) => {
             let due = txn.now().plus(ms.max(1));
             // A flow that only returns to the wait for its failed steps is uncounted too.
-            row.awaits_code = failed.uncounted && failed.retries.is_none() && txn.has_level(level::CODE_WAKES);
+            row.awaits_code = failed.uncounted && failed.retries.is_none() && txn.has_level(history::CODE_WAKES);
             start::rest(txn, id, &mut row, Status::BackingOff(due.0));
             start::set_timer(txn, TimerKey::retry(due, id));
         }
@@ -152,7 +152,7 @@ fn record(
     failed: &AttemptFailed,
 ) -> Result<(), ReadError> {
     if let Some(retries) = &failed.retries
-        && txn.has_level(level::STEP_RETRIES)
+        && txn.has_level(history::STEP_RETRIES)
         && accept::can_listen(row)
     {
         row.retries = Some(retries.clone());
@@ -171,7 +171,7 @@ fn record(
 
 /// A part that has run before the report arrives is not held, because its successor may have committed.
 fn is_held_part(txn: &Txn<'_>, row: &InvocationRow, failed: &AttemptFailed) -> bool {
-    txn.has_level(level::HELD_PARTS)
+    txn.has_level(history::HELD_PARTS)
         && transaction_part::of(row).is_some_and(|part| !part.is_first())
         && matches!(row.status, Some(Status::Queued(_)))
         && row.is_incarnation(failed.incarnation)

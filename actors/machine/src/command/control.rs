@@ -2,15 +2,15 @@
 
 use abide_model::command::Control;
 use abide_model::effect::{Answer, Effect};
-use abide_model::level;
 use abide_model::permit::PermitAction;
 use abide_model::view::ReadError;
 
+use crate::history;
 use crate::rule;
 use crate::txn::Txn;
 
 pub(super) fn apply(txn: &mut Txn<'_>, request: u64, control: &Control) -> Result<(), ReadError> {
-    if let Some(permit) = control.release.as_ref().filter(|_| txn.has_level(level::PERMIT_RECOVERY)) {
+    if let Some(permit) = control.release.as_ref().filter(|_| txn.has_level(history::PERMIT_RECOVERY)) {
         // Nodes order an update only at level 14, so no older build applies one.
         if permit.action() == PermitAction::Update {
             rule::limit::resize(txn, &permit.limit)?;
@@ -21,7 +21,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, request: u64, control: &Control) -> Resul
         txn.emit(Effect::Answered { request, answer: Answer::Done });
         return Ok(());
     }
-    let only_reserves = control.target.is_empty() && control.receipt.is_some() && txn.has_level(level::RECEIPTS);
+    let only_reserves = control.target.is_empty() && control.receipt.is_some() && txn.has_level(history::RECEIPTS);
     let answer = rule::receipt::once(txn, control.receipt.as_deref(), |txn| {
         if only_reserves { Ok(Answer::Done) } else { rule::control::carry_out(txn, control) }
     })?;

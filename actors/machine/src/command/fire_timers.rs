@@ -3,13 +3,13 @@
 
 use abide_model::effect::Effect;
 use abide_model::id::{Millis, ScheduleId};
-use abide_model::level;
 use abide_model::limits::TIMERS_PER_COMMAND_MAX;
 use abide_model::protocol::Code;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{Completions, Invocations, Status, Table, TimerKey, TimerKind, Timers};
 use abide_model::view::{ReadError, View as _};
 
+use crate::history;
 use crate::rule::sleeps::slept;
 use crate::rule::{
     accept, erasure, expiry, lease, notify, postpone, retained_result, retries, schedule, start, takeover, trace,
@@ -69,7 +69,7 @@ fn fire(txn: &mut Txn<'_>, timer: TimerKey) -> Result<(), ReadError> {
         TimerKind::Start if row.status == Some(Status::Scheduled(timer.due.0)) => {
             trace::end_delay(txn, id, &row);
             // The age of a queue counts from this time, and a delay is no wait.
-            if txn.has_level(level::DELAY_END_TIMES) {
+            if txn.has_level(history::DELAY_END_TIMES) {
                 row.modified_at = row.modified_at.max(timer.due.0);
             }
             let work = start::work(txn, id, &row)?;

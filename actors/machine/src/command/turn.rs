@@ -130,7 +130,7 @@ fn direct(txn: &mut Txn<'_>, request: u64, id: InvocationId, invoke: Invoke, tur
 
 /// Returns whether a shared turn read a state that has changed since. Its stored result could hold erased data.
 ///
-/// A shared turn names its state only from [`level::ERASURE`] on.
+/// A shared turn names its state only from level 13 on.
 fn is_outdated_read(txn: &Txn<'_>, target: &Target, turn: &Turn) -> Result<bool, ReadError> {
     let Some(base) = turn.base.filter(|_| target.access() == Access::Shared) else { return Ok(false) };
     let Some(object) = target.object() else { return Ok(false) };

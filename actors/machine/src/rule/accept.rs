@@ -23,7 +23,6 @@ use abide_model::command::{Access, Form, Invoke, Outcome, Target};
 use abide_model::effect::{Answer, Effect, RuleWarning, Work};
 use abide_model::error::{INVALID_REQUEST, MAILBOX_FULL};
 use abide_model::id::{InvocationId, Millis};
-use abide_model::level;
 use abide_model::limits;
 use abide_model::protocol::{Code, Failure, Input, RawMessage, Value};
 use abide_model::quota::journal_entry_bytes;
@@ -38,6 +37,7 @@ use super::{
     dead_letter, edit, erasure, import_source, mailbox, named_timer, notify, start, trace, transaction_order,
     transaction_part,
 };
+use crate::history;
 use crate::txn::Txn;
 
 /// The failure of a second call of a workflow's `run`.
@@ -291,7 +291,7 @@ pub(crate) fn answer_if_known(
         trace::duplicate(txn, invoke, row.trace.as_deref());
         warn_of_other_input(txn, id, invoke, row.input_checksum);
         match row.status {
-            // Rows from before `level::EXECUTION_TIMES` have the time only in their status.
+            // Rows from before `history::EXECUTION_TIMES` have the time only in their status.
             Some(Status::Scheduled(due)) if row.execute_at == 0 => known(txn, due),
             _ => known(txn, row.execute_at),
         }
@@ -306,7 +306,7 @@ pub(crate) fn answer_if_known(
 
 #[inline]
 pub(crate) fn input_checksum(txn: &Txn<'_>, invoke: &Invoke) -> u32 {
-    let is_compared = invoke.idempotency_key.is_some() && txn.has_level(level::INPUT_CHECKSUMS);
+    let is_compared = invoke.idempotency_key.is_some() && txn.has_level(history::INPUT_CHECKSUMS);
     if is_compared { InvocationRow::checksum_of(&invoke.input) } else { 0 }
 }
 
@@ -336,7 +336,7 @@ fn input_entry(txn: &Txn<'_>, invoke: &Invoke, target: &Target) -> JournalRow {
         headers: invoke.headers.clone(),
         name: String::new(),
         value: Some(Value { content: invoke.input.clone() }),
-        awakeable_token: if txn.has_level(level::AWAKEABLE_TOKENS) {
+        awakeable_token: if txn.has_level(history::AWAKEABLE_TOKENS) {
             invoke.awakeable_token.clone()
         } else {
             Bytes::new()
@@ -344,10 +344,10 @@ fn input_entry(txn: &Txn<'_>, invoke: &Invoke, target: &Target) -> JournalRow {
     };
     let mut entry = JournalRow::new(RawMessage::new(Code::INPUT, &input), txn.now());
     // Only native flows have a token.
-    if !input.awakeable_token.is_empty() && txn.has_level(level::STEP_RANDOM) {
+    if !input.awakeable_token.is_empty() && txn.has_level(history::STEP_RANDOM) {
         entry.set_step_random();
     }
-    if !invoke.restarted_from.is_empty() && target.form() == Form::Flow && txn.has_level(level::RESTART_ORIGINS) {
+    if !invoke.restarted_from.is_empty() && target.form() == Form::Flow && txn.has_level(history::RESTART_ORIGINS) {
         let origin = RestartOrigin { repeats: invoke.restarted_from.clone(), copied: 1, begun_by: Bytes::new() };
         entry.payload = [&entry.payload[..], &origin.encode_to_vec()].concat().into();
     }
@@ -377,7 +377,7 @@ fn record_with(
         restarted_from: invoke.restarted_from.clone(),
         trace: trace::begin(txn, invoke),
         input_checksum: input_checksum(txn, invoke),
-        is_withdrawable: invoke.is_timer && txn.has_level(level::TIMER_STARTS),
+        is_withdrawable: invoke.is_timer && txn.has_level(history::TIMER_STARTS),
         ..InvocationRow::accepted(invoke, now)
     }
 }

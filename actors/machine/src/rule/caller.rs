@@ -2,15 +2,15 @@
 
 use abide_model::authorization::ResultOwner;
 use abide_model::command::Invoke;
-use abide_model::level;
 use abide_model::protocol::caller;
 use abide_model::table::{InvocationRow, ObjectRow};
 
+use crate::history;
 use crate::txn::Txn;
 
 /// Returns the caller's name, or an empty string if rows record none.
 pub(crate) fn of<'a>(txn: &Txn<'_>, invoke: &'a Invoke) -> &'a str {
-    caller::name(&invoke.headers).filter(|_| txn.has_level(level::CALLERS)).unwrap_or_default()
+    caller::name(&invoke.headers).filter(|_| txn.has_level(history::CALLERS)).unwrap_or_default()
 }
 
 /// Attributes changed state to the caller `name`. A change without a caller keeps the attribution.
@@ -41,7 +41,6 @@ pub(crate) fn update_owner(row: &mut InvocationRow, reported: Option<Box<ResultO
 
 #[cfg(test)]
 mod tests {
-    use abide_model::codec::{LEVEL_10, LEVEL_11};
     use abide_model::command::Body;
 
     use super::*;

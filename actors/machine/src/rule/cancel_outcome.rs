@@ -14,11 +14,11 @@ use std::collections::BTreeSet;
 
 use abide_model::command::Outcome;
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::protocol::{Code, Notification, NotificationId, NotificationResult, RawMessage, SIGNAL_CANCEL};
 use abide_model::table::{InvocationRow, Journals};
 use abide_model::view::ReadError;
 
+use crate::history;
 use crate::txn::Txn;
 
 /// Marks the outcome that a flow has returned, if it stands for the flow's cancellation.
@@ -29,7 +29,7 @@ pub(crate) fn mark(
     row: &InvocationRow,
     outcome: &mut Outcome,
 ) -> Result<(), ReadError> {
-    if !outcome.is_failure() || outcome.is_bare_cancellation() || !txn.has_level(level::RECEIVED_CANCELS) {
+    if !outcome.is_failure() || outcome.is_bare_cancellation() || !txn.has_level(history::RECEIVED_CANCELS) {
         return Ok(());
     }
     if let Some(index) = requested_at(txn, id, row)? {

@@ -12,7 +12,6 @@ use abide_model::collection::{
 use abide_model::command::FieldChange;
 use abide_model::error::TOO_LARGE;
 use abide_model::id::ObjectId;
-use abide_model::level;
 use abide_model::limits::COLLECTIONS_PER_OBJECT_MAX;
 use abide_model::protocol::Failure;
 use abide_model::table::{Entries, EntryRange, Expiry, ExpiryKey, ObjectRow, Objects};
@@ -21,6 +20,7 @@ use bytes::Bytes;
 
 use super::edit::restore;
 use super::expiry;
+use crate::history;
 use crate::txn::Txn;
 
 /// Maximum trimmed entries that the trimming command removes itself.
@@ -76,7 +76,7 @@ pub(crate) fn write(
         }
         collection.bytes = collection.bytes.saturating_add_signed(change.bytes_added);
         let before = std::mem::replace(&mut collection.head, change.head);
-        if !txn.has_level(level::COLLECTION_CHANGES) {
+        if !txn.has_level(history::COLLECTION_CHANGES) {
             // Older replicas drop this field.
             collection.head.stream_tag = 0;
         }
@@ -112,7 +112,7 @@ fn trim(
 /// Returns the collection that the new value of a field refers to.
 fn referred(txn: &Txn<'_>, change: &FieldChange) -> Option<CollectionId> {
     let value = change.value.as_deref()?;
-    match txn.has_level(level::COLLECTION_CHANGES) {
+    match txn.has_level(history::COLLECTION_CHANGES) {
         true => CollectionId::referred_by(value),
         false => CollectionId::referred_without_rest_by(value),
     }

@@ -3,7 +3,6 @@
 use abide_model::command::{Invoke, Outcome, Target};
 use abide_model::effect::{Effect, Origin};
 use abide_model::id::{InvocationId, Millis, ObjectId};
-use abide_model::level;
 use abide_model::protocol::credentials::{self, is_credential, is_secret};
 use abide_model::protocol::{Code, Failure, Input, RawMessage, Value};
 use abide_model::table::{
@@ -18,6 +17,7 @@ use super::{
     collection, dead_letter, edit, erasure, expiry, mailbox, named_timer, notify, permit, prepared, retained_result,
     trace, transaction_part,
 };
+use crate::history;
 use crate::txn::Txn;
 
 /// The cause of a completion, which determines the effects sent to the host.
@@ -139,13 +139,13 @@ fn drop_credentials(txn: &mut Txn<'_>, id: InvocationId) -> Result<(), ReadError
 /// Removes the secret headers, and masks the tokens in URLs. Returns whether `input` had any.
 fn remove_credentials(txn: &Txn<'_>, input: &mut Input) -> bool {
     let before = input.headers.len();
-    let covers_proxies = txn.has_level(level::PROXY_TOKEN_REMOVAL);
+    let covers_proxies = txn.has_level(history::PROXY_TOKEN_REMOVAL);
     if !covers_proxies {
         input.headers.retain(|header| !is_credential(&header.key));
         return input.headers.len() < before;
     }
 
-    let covers_records = txn.has_level(level::RECORD_CREDENTIAL_REMOVAL);
+    let covers_records = txn.has_level(history::RECORD_CREDENTIAL_REMOVAL);
     let is_covered = |name: &str| covers_records || !name.starts_with(credentials::RECORD_PREFIX);
     input.headers.retain(|header| !(is_covered(&header.key) && is_secret(&header.key)));
 
@@ -186,7 +186,7 @@ pub(crate) fn complete_at_once(
         trace::end_at_once(txn, &invoke, (&outcome).into());
     }
     dead_letter::leave_at_once(txn, id, &row, &invoke, &outcome)?;
-    let journal = if row.journal_retention_ms > 0 && txn.has_level(level::DIRECT_TURN_JOURNALS) {
+    let journal = if row.journal_retention_ms > 0 && txn.has_level(history::DIRECT_TURN_JOURNALS) {
         let value = Some(Value { content: invoke.input.clone() });
         let mut input = Input { headers: invoke.headers.clone(), value, ..Input::default() };
         if !outcome.is_failure() {

@@ -24,7 +24,6 @@ use abide_model::command::{Access, Form, Invoke, LetterCommand, Outcome, Outcome
 use abide_model::effect::{Answer, Effect};
 use abide_model::error::CANCELLED;
 use abide_model::id::{InvocationId, Millis};
-use abide_model::level;
 use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX};
 use abide_model::protocol::{Failure, Header, Input};
 use abide_model::subscription;
@@ -36,6 +35,7 @@ use bytes::Bytes;
 use super::accept::{self, First};
 use super::complete::EndCause;
 use super::{cancel_outcome, erasure, new_id, refusal, transaction_part};
+use crate::history;
 use crate::txn::Txn;
 
 /// Old letters that one new letter drops or skips at most. A flood expires all at once.
@@ -54,13 +54,13 @@ pub(crate) fn leave(
     let has_no_recipient = row.one_way || (cause == EndCause::Exhaustion && row.sinks.is_empty());
     let is_edit = row.target.as_ref().is_some_and(|target| target.form() == Form::Edit);
     let is_kept = cause == EndCause::Flow
-        && txn.has_level(level::FAILED_RUNS_KEPT)
+        && txn.has_level(history::FAILED_RUNS_KEPT)
         && subscription::as_id(&row.invoked_by).is_none()
         && row.target.as_ref().is_some_and(|it| it.run_object().is_some());
     if !has_no_recipient || is_edit || is_kept || cause == EndCause::Order {
         return Ok(());
     }
-    let reads_journal = txn.has_level(level::RECEIVED_CANCELS);
+    let reads_journal = txn.has_level(history::RECEIVED_CANCELS);
     let was_cancelled = reads_journal && cancel_outcome::requested_at(txn, id, row)?.is_some();
     let ends_as_cancelled = if reads_journal {
         was_cancelled && outcome.is_cancellation()
@@ -118,7 +118,7 @@ pub(crate) fn leave_refused(txn: &mut Txn<'_>, invoke: &Invoke, failure: &Failur
 }
 
 /// Returns whether a cancelled flow failed with the code of a cancellation. This decides below
-/// [`level::RECEIVED_CANCELS`].
+/// [`history::RECEIVED_CANCELS`].
 fn has_cancel_code(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow, failure: &Failure) -> Result<bool, ReadError> {
     if failure.code != u32::from(CANCELLED.0) {
         return Ok(false);
@@ -173,7 +173,7 @@ fn add(txn: &mut Txn<'_>, letter: LetterRow) -> Result<(), ReadError> {
         bounds.dropped += 1;
     }
     // An operator may still hold the address of a letter that a restore has lost.
-    if txn.has_level(level::RESTORED_LETTER_NUMBERS) {
+    if txn.has_level(history::RESTORED_LETTER_NUMBERS) {
         bounds.next = bounds.next.max(txn.restore_floor());
     }
     txn.insert::<Letters>(&(service.clone(), bounds.next), &letter);
@@ -193,7 +193,7 @@ fn add(txn: &mut Txn<'_>, letter: LetterRow) -> Result<(), ReadError> {
 /// Drops expired letters before the newest [`LETTERS_MAX`], and skips those of handlers for good.
 fn make_room(txn: &mut Txn<'_>, service: &str, bounds: &mut LetterBoundsRow) -> Result<(), ReadError> {
     let key = |seq| Letters::encode_key(&(service.to_owned(), seq));
-    let retains = txn.has_level(level::RETAINED_LETTERS);
+    let retains = txn.has_level(history::RETAINED_LETTERS);
     let floor = if retains { bounds.count.saturating_sub(bounds.kept + EXPIRED_PER_LETTER_MAX) } else { 0 };
     while bounds.count.saturating_sub(bounds.kept) >= LETTERS_MAX.max(floor + 1) {
         let Some(letter) = txn.get_at::<Letters>(&key(bounds.oldest))? else {
@@ -273,7 +273,7 @@ fn redrive(txn: &mut Txn<'_>, letter: LetterRow, command: &LetterCommand) -> Res
         );
         return Ok(refusal::unsupported(text));
     }
-    if target.access() == Access::Exclusive && target.key.is_none() && txn.has_level(level::SUBSCRIPTIONS) {
+    if target.access() == Access::Exclusive && target.key.is_none() && txn.has_level(history::SUBSCRIPTIONS) {
         return Ok(refusal::unsupported("this Kafka record cannot become an invocation: publish a corrected one"));
     }
     if let Some(refusal) = erasure::refuse_copy(txn, &target) {

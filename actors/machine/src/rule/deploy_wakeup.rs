@@ -1,20 +1,20 @@
 //! Wakes the work that a deploy may free, because every deploy gives a partition a new leader.
 //!
-//! - Flows that wait for permits, since [`level::PERMIT_RECOVERY`]. Only their code knows their limits. A woken flow
+//! - Flows that wait for permits, since [`history::PERMIT_RECOVERY`]. Only their code knows their limits. A woken flow
 //!   repeats its requests, so a changed limit applies although no new flow arrives. An unchanged request keeps its place
 //!   in the queue.
-//! - Invocations that wait for code, since [`level::CODE_WAKES`].
+//! - Invocations that wait for code, since [`history::CODE_WAKES`].
 //!
 //! A new leader wakes up to 128 flows that wait for permits in each 100 ms. Free permits go to those that wake first.
 
 use abide_model::id::{InvocationId, Millis};
-use abide_model::level;
 use abide_model::table::{
     Expiries, Expiry, ExpiryKey, Group, InvocationRow, Invocations, Status, StatusKind, Table, TimerKey, Timers,
 };
 use abide_model::view::{ReadError, View as _};
 
 use super::{expiry, postpone, start};
+use crate::history;
 use crate::txn::Txn;
 
 /// Maximum invocations that one command reads.
@@ -30,8 +30,8 @@ pub(crate) fn wake_all(txn: &mut Txn<'_>) -> Result<(), ReadError> {
         let (from, to) = Group::listed(status, None, None);
         txn.view_before().first_key(&from, &to).map(|first| first.is_some())
     };
-    if (txn.has_level(level::PERMIT_RECOVERY) && has_any(StatusKind::Suspended)?)
-        || (txn.has_level(level::CODE_WAKES) && has_any(StatusKind::BackingOff)?)
+    if (txn.has_level(history::PERMIT_RECOVERY) && has_any(StatusKind::Suspended)?)
+        || (txn.has_level(history::CODE_WAKES) && has_any(StatusKind::BackingOff)?)
     {
         wake(txn, &Invocations::whole().0)?;
     }

@@ -26,7 +26,6 @@ use abide_model::collection::EntryEdit;
 use abide_model::command::{Form, MigrationMark, Outcome, Priority, StateEdit, Target};
 use abide_model::error::STATE_MISMATCH;
 use abide_model::id::{InvocationId, ObjectId};
-use abide_model::level;
 use abide_model::limits::SizeLimits;
 use abide_model::protocol::Failure;
 use abide_model::table::{Failures, InvocationRow, Invocations, MailboxPosition, ObjectRow, Objects, Status};
@@ -39,6 +38,7 @@ use super::complete::{self, EndCause, Record};
 use super::index::unique;
 use super::mailbox::KeyHolder;
 use super::{collection, mailbox, state, state_size};
+use crate::history;
 use crate::txn::Txn;
 
 /// The failure code of an edit that expected another state.
@@ -66,7 +66,7 @@ pub(crate) fn read(input: &Bytes, sizes: &SizeLimits) -> Result<StateEdit, Strin
 
 /// Returns whether the mailbox cannot advance without an edit. The waiting turn has committed nothing.
 pub(crate) fn is_repair(txn: &Txn<'_>, object: &ObjectId, state: &ObjectRow) -> Result<bool, ReadError> {
-    let holder = mailbox::holder(txn, object, state)?.filter(|_| txn.has_level(level::STATE_READERS));
+    let holder = mailbox::holder(txn, object, state)?.filter(|_| txn.has_level(history::STATE_READERS));
     let Some(KeyHolder { id, row }) = holder else { return Ok(false) };
     let is_turn = row.target.is_some_and(|target| target.form() == Form::Turn);
     let is_waiting_turn = is_turn && matches!(row.status, Some(Status::BackingOff(_) | Status::Paused(_)));
@@ -141,13 +141,14 @@ pub(crate) fn carry_out(
     {
         return Ok(EditResult { outcome: Outcome::failure(failure), emptied: false });
     }
-    if let Some(field) = collection::dangling(txn, &stored, &edit.changes).filter(|_| txn.has_level(level::COLLECTIONS))
+    if let Some(field) =
+        collection::dangling(txn, &stored, &edit.changes).filter(|_| txn.has_level(history::COLLECTIONS))
     {
         let text =
             format!("field `{field}` of {object} refers to a collection that no longer exists; read the state again");
         return Ok(EditResult { outcome: Outcome::failure(Failure::new(CONFLICT, text)), emptied: false });
     }
-    if txn.has_level(level::GUARDED_RUN_COLLECTIONS) && removes_collection_of_run(txn, object, &stored, &edit)? {
+    if txn.has_level(history::GUARDED_RUN_COLLECTIONS) && removes_collection_of_run(txn, object, &stored, &edit)? {
         let text = format!(
             "the edit would remove a map or log of {object}, whose run still writes to it; wait for the run, or kill it"
         );

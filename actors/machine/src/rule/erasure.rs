@@ -43,7 +43,6 @@ use abide_model::erasure::{
 };
 use abide_model::error::MAILBOX_FULL;
 use abide_model::id::{InvocationId, ObjectId, PartitionId};
-use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_model::table::{
     ActiveErasures, AwaitingErasure, CompletionRow, Completions, Empty, Erasures, InvocationRow, Invocations, Objects,
@@ -54,6 +53,7 @@ use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
 use super::{prepared, refusal, removal, route, transaction_part};
+use crate::history;
 use crate::txn::Txn;
 use index::Fence;
 pub use index::{ErasureIndex, SavedSender};
@@ -94,7 +94,7 @@ pub(crate) fn start_for_handler(
         let id = ErasureId::new(txn.now(), unique);
         record_for_audit(txn, id, &keys, format!("{}/{}", target.service, target.handler));
         let erasure = Erasure { id: id.to_bytes(), keys, started_by: Bytes::copy_from_slice(&invocation.to_bytes()) };
-        if txn.has_level(level::COMPLETE_ERASURES) {
+        if txn.has_level(history::COMPLETE_ERASURES) {
             erasures.push(erasure);
         } else {
             broadcast(txn, &erasure)?;
@@ -109,7 +109,7 @@ fn record_for_audit(txn: &mut Txn<'_>, id: ErasureId, keys: &KeySelection, handl
 }
 
 fn facts(txn: &Txn<'_>, id: ErasureId, keys: &KeySelection) -> UnauditedRow {
-    let digest = txn.has_level(level::HOLDS).then(|| SelectionDigest::new(id, &keys.key));
+    let digest = txn.has_level(history::HOLDS).then(|| SelectionDigest::new(id, &keys.key));
     UnauditedRow { service: keys.service.clone(), is_prefix: keys.is_prefix, handler: String::new(), digest }
 }
 
@@ -152,7 +152,7 @@ fn begin(txn: &mut Txn<'_>, erasure: Erasure, spread: Bytes) -> Result<Option<u6
     if txn.get::<Erasures>(&id)?.is_some() {
         return Ok(None);
     }
-    if txn.has_level(level::COMPLETE_ERASURES) {
+    if txn.has_level(history::COMPLETE_ERASURES) {
         results::on_begin(txn, &erasure.keys)?;
     }
     let number = txn.next_incarnation();
@@ -160,7 +160,7 @@ fn begin(txn: &mut Txn<'_>, erasure: Erasure, spread: Bytes) -> Result<Option<u6
     let keys = &active.erasure.keys;
     super::import_source::erase(txn, keys)?;
     let mut record = ErasureRow { service: keys.service.clone(), ..ErasureRow::default() };
-    if txn.has_level(level::COMPLETE_ERASURES) && may_have_keys(txn.partition(), txn.partitions(), keys) {
+    if txn.has_level(history::COMPLETE_ERASURES) && may_have_keys(txn.partition(), txn.partitions(), keys) {
         record.facts = Some(facts(txn, id, keys));
         tenants::echo(txn, id, &active)?;
     }
@@ -187,7 +187,7 @@ fn may_have_keys(partition: PartitionId, partitions: u32, keys: &KeySelection) -
 
 /// Returns whether a result only awaits its removal.
 pub(crate) fn hides_result(txn: &Txn<'_>, row: &CompletionRow) -> bool {
-    txn.has_level(level::COMPLETE_ERASURES) && row.target.as_ref().is_some_and(|target| txn.erasures.hides(target))
+    txn.has_level(history::COMPLETE_ERASURES) && row.target.as_ref().is_some_and(|target| txn.erasures.hides(target))
 }
 
 /// Returns whether an erasure of the target's key, or of a later part's key, is unfinished in this partition.
@@ -205,7 +205,7 @@ fn holding(txn: &Txn<'_>, target: &Target, accepts: impl Fn(&Fence) -> bool) -> 
         return None;
     }
     let own = txn.erasures.latest(target, &accepts);
-    let later = if txn.has_level(level::COMPLETE_ERASURES) { target.later_parts() } else { &[] };
+    let later = if txn.has_level(history::COMPLETE_ERASURES) { target.later_parts() } else { &[] };
     let of_later = later.iter().flat_map(|part| txn.erasures.of_key(&part.service, &part.key));
     of_later.filter(accepts).chain(own).max_by_key(|fence| fence.number)
 }
@@ -228,7 +228,7 @@ fn covering(txn: &Txn<'_>, row: &InvocationRow) -> Option<Fence> {
 /// Returns the erasure of a later part's key that will remove a transaction. A prepared first try may finish.
 #[inline]
 fn covering_later_part(txn: &Txn<'_>, row: &InvocationRow) -> Option<Fence> {
-    if txn.erasures.is_empty() || !txn.has_level(level::COMPLETE_ERASURES) {
+    if txn.erasures.is_empty() || !txn.has_level(history::COMPLETE_ERASURES) {
         return None;
     }
     let is_waiting = transaction_part::of(row).is_some_and(|part| part.is_first()) && !row.is_prepared();
@@ -282,7 +282,7 @@ pub(crate) fn erase_if_covered(txn: &mut Txn<'_>, id: InvocationId, row: &Invoca
 /// Erases an earlier invocation with the id of a new request, so that it cannot answer the request.
 pub(crate) fn erase_namesake(txn: &mut Txn<'_>, id: InvocationId, target: &Target) -> Result<(), ReadError> {
     let Some(fence) = txn.erasures.removing(target) else { return Ok(()) };
-    if !txn.has_level(level::COMPLETE_ERASURES) && txn.erasures.latest(target, |fence| fence.is_removing).is_none() {
+    if !txn.has_level(history::COMPLETE_ERASURES) && txn.erasures.latest(target, |fence| fence.is_removing).is_none() {
         return Ok(());
     }
     if let Some(row) = txn.get::<Invocations>(&id)? {

@@ -11,13 +11,13 @@ mod rows;
 
 use abide_model::effect::Answer;
 use abide_model::feed::{FeedCommand, FeedPhase, FeedRow};
-use abide_model::level;
 use abide_model::limits::{FEED_LOCATIONS_MAX, FEEDS_MAX, NAME_BYTES_MAX};
 use abide_model::table::{FeedDefinitions, FeedSubjects, Table};
 use abide_model::view::{RawView, ReadError, RowKey, View as _};
 use bytes::Bytes;
 
 use super::refusal;
+use crate::history;
 use crate::txn::Txn;
 
 /// A copy of the feeds that are not absent, so that commands need no scan of [`FeedDefinitions`].
@@ -84,7 +84,7 @@ impl FeedCatalog {
 
 pub(crate) fn carry_out(txn: &mut Txn<'_>, command: FeedCommand) -> Result<Answer, ReadError> {
     let FeedCommand { service, drops, mut locations, keeps_locations } = command;
-    locations.truncate(if txn.has_level(level::PROJECTED_FEEDS) { FEED_LOCATIONS_MAX } else { 0 });
+    locations.truncate(if txn.has_level(history::PROJECTED_FEEDS) { FEED_LOCATIONS_MAX } else { 0 });
     let feed = match txn.feeds.position(&service) {
         Ok(position) => &mut txn.feeds.feeds[position],
         Err(_) if drops => return Ok(Answer::Done),

@@ -7,13 +7,13 @@
 use abide_model::authorization::ResultOwner;
 use abide_model::command::{Access, Attach, Form, Invoke, OutboxBody, Outcome};
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::protocol::caller;
 use abide_model::table::{CompletionRow, Completions, InvocationRow, Invocations};
 use abide_model::view::ReadError;
 
 use super::complete::{self, EndCause, Record};
 use super::{erasure, expiry, postpone, retained_result, route, start};
+use crate::history;
 use crate::txn::Txn;
 
 /// Returns the stored result of `id`. Removes it instead if its refusal does not apply to `invoke`, so that it runs.
@@ -23,7 +23,7 @@ pub(crate) fn result_for(
     invoke: &Invoke,
 ) -> Result<Option<CompletionRow>, ReadError> {
     let Some(row) = txn.get::<Completions>(&id)? else { return Ok(None) };
-    let is_foreign = txn.has_level(level::AUTHORIZATION)
+    let is_foreign = txn.has_level(history::AUTHORIZATION)
         && row.outcome.as_ref().is_some_and(|outcome| outcome.refused_another_caller(&invoke.headers));
     let is_replaced = is_foreign || (row.was_obstructed && invoke.one_way);
     if !is_replaced {
@@ -42,7 +42,7 @@ pub(crate) fn keep_standby(
     mut row: InvocationRow,
     invoke: &Invoke,
 ) -> Result<(), ReadError> {
-    if !txn.has_level(level::STANDBY_SENDS) {
+    if !txn.has_level(history::STANDBY_SENDS) {
         return Ok(());
     }
     let send = row.standby.as_ref().filter(|standby| standby.sink.is_none());

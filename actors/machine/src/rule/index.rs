@@ -19,7 +19,6 @@ pub(crate) mod unique;
 
 use abide_model::effect::Answer;
 use abide_model::index::{IndexCommand, IndexDefinitionRow, IndexId, IndexOrigin, IndexPhase};
-use abide_model::level;
 use abide_model::limits::{INDEX_VERSIONS_MAX, INDEX_VERSIONS_PER_SERVICE_MAX};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{IndexDefinitions, Objects, Table as _};
@@ -28,6 +27,7 @@ use bytes::Bytes;
 
 pub(crate) use self::chunk::pass_erased;
 use super::{refusal, route};
+use crate::history;
 use crate::txn::Txn;
 
 /// A copy of the table [`IndexDefinitions`], so that commands need no scan of it.
@@ -169,7 +169,7 @@ fn add(txn: &mut Txn<'_>, position: usize, command: IndexCommand) -> Answer {
     }
     let mut row = IndexDefinitionRow {
         claim_cursor: command.definition.is_unique.then(Bytes::new),
-        lacks_claims: command.definition.is_unique && txn.has_level(level::POSTPONED_TURNS),
+        lacks_claims: command.definition.is_unique && txn.has_level(history::POSTPONED_TURNS),
         definition: command.definition,
         origin: command.origin,
         created_at: txn.now().0,

@@ -1,13 +1,14 @@
-//! Packs the retained journal of an invocation that ends. Since [`level::PACKED_JOURNALS`].
+//! Packs the retained journal of an invocation that ends. Since [`history::PACKED_JOURNALS`].
 
 use abide_model::id::InvocationId;
+use abide_model::journal;
 use abide_model::quota::JOURNAL_ENTRY_OVERHEAD_BYTES;
 use abide_model::table::{InvocationRow, JournalRow, Journals};
 use abide_model::view::ReadError;
-use abide_model::{journal, level};
 use bytes::Bytes;
 
 use super::expiry;
+use crate::history;
 use crate::txn::Txn;
 
 /// The journal that a completed invocation keeps. The default is none.
@@ -24,7 +25,7 @@ pub(super) fn pack(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> 
     let in_rows = RetainedJournal { len, packed: Bytes::new() };
     // The recorded size rules out most large journals without a read. Turns and old flows have none.
     let recorded_bytes = row.journal_bytes.saturating_sub(u64::from(len) * JOURNAL_ENTRY_OVERHEAD_BYTES);
-    if !txn.has_level(level::PACKED_JOURNALS) || !journal::is_packable(txn.version(), len, recorded_bytes) {
+    if !txn.has_level(history::PACKED_JOURNALS) || !is_packable(txn, len, recorded_bytes) {
         return Ok(in_rows);
     }
     let mut entries = Vec::with_capacity(len as usize);
@@ -32,7 +33,7 @@ pub(super) fn pack(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> 
     for index in 0..len {
         let Some(entry) = txn.get::<Journals>(&(id, index))? else { return Ok(in_rows) };
         payload_bytes += entry.payload.len() as u64;
-        if !journal::is_packable(txn.version(), len, payload_bytes) {
+        if !is_packable(txn, len, payload_bytes) {
             return Ok(in_rows);
         }
         entries.push(entry);
@@ -43,11 +44,15 @@ pub(super) fn pack(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> 
 
 /// Retains a journal that has no rows yet and consists of `input`.
 pub(super) fn retain_input(txn: &mut Txn<'_>, id: InvocationId, input: JournalRow) -> RetainedJournal {
-    if journal::is_packable(txn.version(), 1, input.payload.len() as u64) {
+    if is_packable(txn, 1, input.payload.len() as u64) {
         return RetainedJournal { len: 1, packed: journal::pack(vec![input]) };
     }
     txn.insert::<Journals>(&(id, 0), &input);
     RetainedJournal { len: 1, packed: Bytes::new() }
+}
+
+fn is_packable(txn: &Txn<'_>, entry_count: u32, payload_bytes: u64) -> bool {
+    journal::packed_bytes(entry_count, payload_bytes) <= txn.packed_journal_bytes_max()
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Ties results to a life of their key, which lasts from the creation of its state to the removal.
 //!
 //! `authorize` sees only the current state, so it cannot speak for a result of an earlier life. A life gets its number
-//! when a result or a signal needs it, so other objects pay nothing. Hosts request it only from
-//! [`abide_model::level::KEY_LIVES`] on.
+//! when a result or a signal needs it, so other objects pay nothing. Hosts request it only from [`history::KEY_LIVES`]
+//! on.
 //!
 //! A life can end between the load of a shared flow and its next append. A trusted one therefore reports the number
 //! that it has loaded. If there is none yet, it requests one with an empty append, and starts again.
@@ -14,10 +14,10 @@
 use abide_model::authorization::ResultOwner;
 use abide_model::command::Target;
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::table::{InvocationRow, Invocations, Objects};
 use abide_model::view::ReadError;
 
+use crate::history;
 use crate::txn::Txn;
 
 /// The number of a life that ended before its result was bound. The numbers of objects are odd.
@@ -54,7 +54,7 @@ pub(crate) fn note_signal(txn: &mut Txn<'_>, id: InvocationId, row: &mut Invocat
         return bind(txn, id, row.target.as_ref(), owner);
     }
     // Only an append shows whether the handler has `authorize`.
-    if row.signal_life == 0 && txn.has_level(level::KEY_LIVES) {
+    if row.signal_life == 0 && txn.has_level(history::KEY_LIVES) {
         let mut sender = ResultOwner { needs_life: true, ..ResultOwner::default() };
         bind(txn, id, row.target.as_ref(), &mut sender)?;
         row.signal_life = sender.lives.pop().unwrap_or_default();

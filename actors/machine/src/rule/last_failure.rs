@@ -3,12 +3,12 @@
 //! The history of failures ends with the invocation, and the outcome of a timeout or a cancellation names no cause.
 
 use abide_model::command::{Outcome, OutcomeKind};
-use abide_model::level;
 use abide_model::limits::LAST_FAILURE_BYTES_MAX;
 use abide_model::protocol::Failure;
 use abide_model::table::InvocationRow;
 
 use super::accept;
+use crate::history;
 use crate::txn::Txn;
 
 /// The code with which an attempt reports the failure of a step.
@@ -18,7 +18,7 @@ const STEP_FAILURE_CODE: u32 = 500;
 #[inline]
 pub(super) fn of(txn: &Txn<'_>, row: &InvocationRow, outcome: &Outcome) -> Option<Box<Failure>> {
     let has_failed = row.retries.is_some() || row.last_failure.is_some();
-    if has_failed && txn.has_level(level::LAST_FAILURES) { hidden_by(outcome, row) } else { None }
+    if has_failed && txn.has_level(history::LAST_FAILURES) { hidden_by(outcome, row) } else { None }
 }
 
 #[cold]

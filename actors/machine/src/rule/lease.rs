@@ -6,12 +6,12 @@ use abide_model::command::{Form, Next};
 use abide_model::effect::Effect;
 use abide_model::handover::{InterruptReason, InterruptedSteps, LEASE_MS, LeaseRow, OpenSteps};
 use abide_model::id::{InvocationId, Millis};
-use abide_model::level;
 use abide_model::protocol::{Code, Failure};
 use abide_model::table::{InvocationRow, Journals, Ready, ReadyRow, TimerKey, TimerKind, Timers};
 use abide_model::view::ReadError;
 
 use super::{accept, permit, start};
+use crate::history;
 use crate::progress::JournalProgress;
 use crate::txn::Txn;
 
@@ -71,12 +71,15 @@ pub(crate) fn take_over(
 ) -> Result<(), ReadError> {
     let Some(mut lease) = ready.lease else {
         // Below this level, even a single node that has finished its steps cannot announce its stop.
-        if !is_planned && txn.has_level(level::HANDOVERS) {
+        if !is_planned && txn.has_level(history::HANDOVERS) {
             let steps = journaled_steps(txn, id, row)?;
             report(txn, id, row, InterruptReason::LeaderLost, steps)?;
         }
         // A planned move gives a lease to every attempt of a flow that has begun.
-        if is_planned && accept::can_listen(row) && row.has_no_earlier_run() && txn.has_level(level::UNSTARTED_CANCELS)
+        if is_planned
+            && accept::can_listen(row)
+            && row.has_no_earlier_run()
+            && txn.has_level(history::UNSTARTED_CANCELS)
         {
             row.skipped_attempts = row.attempt;
         }

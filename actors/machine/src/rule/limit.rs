@@ -15,7 +15,6 @@
 //! Until then, [`TenantWords`] lists the window under each word of its tenant.
 
 use abide_model::effect::{Effect, RuleWarning};
-use abide_model::level;
 use abide_model::permit::{
     Claimant, InheritedPermits, LimitId, LimitRow, LimitSpec, PermitAction, PermitKey, PermitRow, RATE_WINDOWS_MAX,
 };
@@ -24,6 +23,7 @@ use abide_model::table::{Empty, Expiry, ExpiryKey, LimitQueues, Limits, Permits,
 use abide_model::view::ReadError;
 
 use super::{expiry, permit};
+use crate::history;
 use crate::txn::Txn;
 
 /// Maximum permits that one event grants. A raised limit grants the rest in further commands.
@@ -52,7 +52,7 @@ struct Seat {
 
 /// Returns the failure for a limit that the rules in force refuse.
 pub(crate) fn fault(txn: &Txn<'_>, spec: &LimitSpec) -> Option<Failure> {
-    if txn.has_level(level::LIMIT_CHANGES) { spec.fault() } else { spec.fault_before_level_13() }
+    if txn.has_level(history::LIMIT_CHANGES) { spec.fault() } else { spec.fault_before_level_13() }
 }
 
 pub(crate) fn request(txn: &mut Txn<'_>, spec: &LimitSpec, claimant: &Claimant) -> Result<(), ReadError> {
@@ -61,7 +61,7 @@ pub(crate) fn request(txn: &mut Txn<'_>, spec: &LimitSpec, claimant: &Claimant) 
     }
     let open = open_windows(txn, spec)?;
     // Each attempt repeats its requests, because a restore may have lost the first one or its grant.
-    if txn.has_level(level::PERMIT_RECOVERY)
+    if txn.has_level(history::PERMIT_RECOVERY)
         && let Some(seat) = find_seat(txn, &open, claimant)?
     {
         let Window { limit, row } = &seat.window;
@@ -113,7 +113,7 @@ fn store(txn: &mut Txn<'_>, limit: &LimitId, mut row: LimitRow) {
     let is_unclaimed = row.held == 0 && row.waiting == 0;
     let is_unused = is_unclaimed && row.cooling == 0;
     let alias = if row.has_alias { limit.alias() } else { None };
-    let needs_words = limit.is_rate && !is_unused && !row.is_erased && txn.has_level(level::COMPLETE_ERASURES);
+    let needs_words = limit.is_rate && !is_unused && !row.is_erased && txn.has_level(history::COMPLETE_ERASURES);
     if std::mem::replace(&mut row.has_words, needs_words) != needs_words {
         for word in limit.words() {
             let key = (word.to_owned(), limit.clone());
@@ -147,7 +147,7 @@ pub(crate) fn erase_tenant(txn: &mut Txn<'_>, limit: &LimitId) -> Result<(), Rea
 
 /// Returns the window for `spec`, with the numbers that `spec` gives it.
 fn choose_window(txn: &mut Txn<'_>, spec: &LimitSpec, mut open: Vec<Window>) -> Window {
-    let has_windows = txn.has_level(level::LIMIT_CHANGES);
+    let has_windows = txn.has_level(history::LIMIT_CHANGES);
     if let Some(place) = open.iter().position(|window| window.row.per_ms == spec.per_ms || !has_windows) {
         let Window { limit, row } = open.swap_remove(place);
         // Builds have no order, so an old one looks like a rollback.
@@ -291,7 +291,7 @@ fn cool(txn: &mut Txn<'_>, limit: &LimitId, row: &mut LimitRow, ms: u64) {
 /// Schedules a call of [`cooled`] in `ms`, and returns its number.
 fn set_expiry(txn: &mut Txn<'_>, limit: &LimitId, row: &mut LimitRow, ms: u64) -> u64 {
     let number = txn.next_incarnation();
-    let alias = limit.alias().filter(|_| txn.has_level(level::COMPLETE_ERASURES));
+    let alias = limit.alias().filter(|_| txn.has_level(history::COMPLETE_ERASURES));
     row.has_alias |= alias.is_some();
     let what = Expiry::Permit(Box::new(alias.unwrap_or_else(|| limit.clone())), number);
     expiry::set(txn, ExpiryKey { due: txn.now().plus(ms), what });

@@ -9,13 +9,13 @@
 //! this module compares the changed rows with their old values and updates it. Turns that run at once have no
 //! invocation row to index.
 
-use abide_model::level;
 use abide_model::table::{
     Completions, CountRow, Counts, Empty, Invocations, Listing, Listings, Results, Table, count_key, result,
 };
 use abide_model::view::{ReadError, RowKey};
 use bytes::Bytes;
 
+use crate::history;
 use crate::txn::Txn;
 
 /// Updates the index from the command's writes. The first command at level 8 or above indexes all existing invocations.
@@ -39,7 +39,7 @@ pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
         if let (Some(before), Some(after)) = (&before, &after)
             && Listing::both_run(before, after)?
             // Older replicas keep the listing when an invocation replaces another.
-            && (!txn.has_level(level::RELISTED_REPLACEMENTS) || Listing::same_origin(before, after)?)
+            && (!txn.has_level(history::RELISTED_REPLACEMENTS) || Listing::same_origin(before, after)?)
         {
             continue;
         }

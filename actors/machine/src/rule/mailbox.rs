@@ -19,18 +19,19 @@
 use abide_model::command::{Form, Outcome, Priority, Target};
 use abide_model::effect::{Effect, Work};
 use abide_model::id::{InvocationId, ObjectId};
+use abide_model::quota;
 use abide_model::table::{
     CrowdedMailboxes, Empty, InvocationRow, Invocations, Lanes, MailboxPosition, MailboxRow, Mailboxes, ObjectRow,
     Objects, Status,
 };
 use abide_model::view::ReadError;
-use abide_model::{level, quota};
 use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
 use super::control::kept;
 use super::edit::restore::StateRestore;
 use super::{edit, start};
+use crate::history;
 use crate::txn::Txn;
 
 /// Returns the place of an invocation in the mailbox of its object.
@@ -224,7 +225,7 @@ pub(crate) fn leave(
         }
         return Ok(());
     }
-    if state.is_stateless() && state.collections.is_empty() && txn.has_level(level::NO_EMPTY_OBJECTS) {
+    if state.is_stateless() && state.collections.is_empty() && txn.has_level(history::NO_EMPTY_OBJECTS) {
         if state.crowded {
             txn.delete::<CrowdedMailboxes>(object);
         }

@@ -19,7 +19,6 @@
 use abide_model::command::{OutboxBody, OutboxMessage};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::level;
 use abide_model::permit::{
     AcquireChange, Claimant, LimitSpec, PermitAction, PermitClaim, PermitMessage, PermitRequest, StepRefusal,
 };
@@ -30,6 +29,7 @@ use bytes::Bytes;
 
 use super::limit::PermitUse;
 use super::{limit, notify, retries, route};
+use crate::history;
 use crate::txn::Txn;
 
 /// Sends a message at the end of the command, after its other messages.
@@ -60,7 +60,7 @@ pub(crate) fn claim(
     request: PermitRequest,
     for_step: bool,
 ) {
-    let since = if txn.has_level(level::PERMIT_WAIT_TIMES) { txn.now().0 } else { 0 };
+    let since = if txn.has_level(history::PERMIT_WAIT_TIMES) { txn.now().0 } else { 0 };
     let claim = PermitClaim { request, ticket: txn.next_incarnation(), for_step, granted: false, since };
     send_claim(txn, PermitAction::Request, id, &claim);
     row.permits.push(claim);
@@ -71,7 +71,7 @@ pub(crate) fn follow_step(txn: &mut Txn<'_>, id: InvocationId, row: &mut Invocat
     let is_of_step = |claim: &PermitClaim| claim.for_step && claim.request.completion == request.completion;
     let is_requested = |claim: &PermitClaim| is_of_step(claim) && claim.request.index == request.index;
     // A step that waits while it holds a later limit deadlocks with the steps that take both in order.
-    if txn.has_level(level::SCOPE_RULES) && !row.permits.iter().any(|claim| is_requested(claim) && claim.granted) {
+    if txn.has_level(history::SCOPE_RULES) && !row.permits.iter().any(|claim| is_requested(claim) && claim.granted) {
         release_steps(txn, id, row, |claim| is_of_step(claim) && claim.request.index > request.index);
     }
     let claim = row.permits.iter_mut().find(|claim| is_requested(claim));
@@ -117,14 +117,14 @@ pub(crate) fn follow_acquire(txn: &mut Txn<'_>, id: InvocationId, row: &mut Invo
 
 /// Sends the request of a waiting claim again. The limit lacks it after a pause, and may lack it after a restore.
 pub(crate) fn repeat(txn: &mut Txn<'_>, id: InvocationId, claim: &PermitClaim) {
-    if !claim.granted && txn.has_level(level::PERMIT_RECOVERY) {
+    if !claim.granted && txn.has_level(history::PERMIT_RECOVERY) {
         send_claim(txn, PermitAction::Request, id, claim);
     }
 }
 
 /// Takes a paused flow out of the queues, so that it gets no permit that it cannot use.
 pub(crate) fn leave_queues(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) {
-    if !txn.has_level(level::PERMIT_RECOVERY) {
+    if !txn.has_level(history::PERMIT_RECOVERY) {
         return;
     }
     for claim in row.permits.iter_mut().filter(|claim| !claim.granted) {
@@ -228,7 +228,7 @@ fn granted(txn: &mut Txn<'_>, grant: PermitMessage) -> Result<(), ReadError> {
     let mut row = txn.get::<Invocations>(&id)?.unwrap_or_default();
     let Some(place) = row.permits.iter().position(|claim| claim.ticket == grant.claimant.ticket) else {
         // The release of a missing claim is on its way to the limit, unless a restore has lost it.
-        if txn.has_level(level::PERMIT_RECOVERY) {
+        if txn.has_level(history::PERMIT_RECOVERY) {
             send(txn, PermitAction::Release, grant.limit, grant.claimant);
         }
         return Ok(());
@@ -239,7 +239,7 @@ fn granted(txn: &mut Txn<'_>, grant: PermitMessage) -> Result<(), ReadError> {
     // A flow that was paused under the older rules is still in its queues.
     if matches!(row.status, Some(Status::Paused(_)))
         && row.retry_wake().is_none()
-        && txn.has_level(level::PERMIT_RECOVERY)
+        && txn.has_level(history::PERMIT_RECOVERY)
     {
         leave_queues(txn, id, &mut row);
         txn.put::<Invocations>(&id, &row);

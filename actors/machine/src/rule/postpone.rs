@@ -15,7 +15,6 @@ use std::ops::RangeInclusive;
 use abide_model::command::{Next, Outcome, OutcomeKind, Priority, Target};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis};
-use abide_model::level;
 use abide_model::limits::PART_WAIT_MS;
 use abide_model::protocol::Failure;
 use abide_model::table::{Failures, InvocationRow, Invocations, MailboxPosition, Objects, Status, TimerKey};
@@ -25,6 +24,7 @@ use abide_model::view::ReadError;
 
 use super::complete::{self, EndCause, Record};
 use super::{call_cycle, erasure, id_reuse, mailbox, prepared, start, trace, transaction_order, transaction_part};
+use crate::history;
 use crate::txn::Txn;
 
 /// The pauses of a sent or held transaction, in ms. They double with each try, and are long because thousands can wait.
@@ -47,11 +47,11 @@ pub(crate) fn or_fail(
     failure: Failure,
     obstacle: Option<Obstacle>,
 ) -> Result<(), ReadError> {
-    let obstacle = obstacle.filter(|_| txn.has_level(level::POSTPONED_TURNS));
+    let obstacle = obstacle.filter(|_| txn.has_level(history::POSTPONED_TURNS));
     or_complete(txn, id, row, Outcome::failure(failure), obstacle)
 }
 
-/// As [`or_fail`], for an obstacle that only a cluster at [`level::POSTPONED_TURNS`] can report.
+/// As [`or_fail`], for an obstacle that only a cluster at [`history::POSTPONED_TURNS`] can report.
 pub(crate) fn or_complete(
     txn: &mut Txn<'_>,
     id: InvocationId,
@@ -70,7 +70,7 @@ pub(crate) fn or_complete(
             } else if is_first_overtaken(&row, failure, obstacle) {
                 row.target.get_or_insert_default().part.get_or_insert_default().patience_ms = PART_WAIT_MS;
             }
-            row.awaits_code = obstacle == Obstacle::MissingCode && txn.has_level(level::CODE_WAKES);
+            row.awaits_code = obstacle == Obstacle::MissingCode && txn.has_level(history::CODE_WAKES);
             return back_off(txn, id, row, failure, due);
         } else {
             return id_reuse::end_obstructed(txn, id, row, outcome);
@@ -124,7 +124,7 @@ fn next_try(
     let is_patient = is_sent(row) || obstacle == Obstacle::HeldCode;
     let pauses = if !is_patient || transaction_part::of(row).is_none() {
         AWAITED_PAUSES_MS
-    } else if is_brief(obstacle) && txn.has_level(level::BRIEF_OBSTACLES) {
+    } else if is_brief(obstacle) && txn.has_level(history::BRIEF_OBSTACLES) {
         BRIEF_PAUSES_MS
     } else {
         SENT_PAUSES_MS

@@ -9,11 +9,11 @@
 use abide_model::command::Receipt;
 use abide_model::effect::Answer;
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::table::{Expiry, ExpiryKey, Receipts};
 use abide_model::view::ReadError;
 
 use super::{expiry, refusal};
+use crate::history;
 use crate::txn::Txn;
 
 const KEPT_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -23,7 +23,7 @@ pub(crate) fn once(
     receipt: Option<&Receipt>,
     order: impl FnOnce(&mut Txn<'_>) -> Result<Answer, ReadError>,
 ) -> Result<Answer, ReadError> {
-    let Some(receipt) = receipt.filter(|_| txn.has_level(level::RECEIPTS)) else { return order(txn) };
+    let Some(receipt) = receipt.filter(|_| txn.has_level(history::RECEIPTS)) else { return order(txn) };
     let (Some(key), Some(invocation)) = (InvocationId::from_bytes(&receipt.key), receipt.invocation()) else {
         return Ok(refusal::invalid("the receipt of the order is malformed"));
     };
@@ -42,7 +42,6 @@ pub(crate) fn once(
 
 #[cfg(test)]
 mod tests {
-    use abide_model::codec::LEVEL_10;
     use abide_model::command::{Body, Control, FireTimers, Verb};
     use abide_model::effect::Effect;
 

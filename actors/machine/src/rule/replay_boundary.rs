@@ -5,16 +5,16 @@
 //! one that is too large loses them.
 
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::protocol::Code;
 use abide_model::table::{InvocationRow, Journals};
 use abide_model::view::ReadError;
 
+use crate::history;
 use crate::txn::Txn;
 
 /// Records a stop at which no awaited result has arrived. The caller writes the row.
 pub(crate) fn record_all(txn: &Txn<'_>, row: &mut InvocationRow) {
-    if txn.has_level(level::HANDLED_ENTRIES) {
+    if txn.has_level(history::HANDLED_ENTRIES) {
         row.handled_len = row.journal_len;
     }
 }
@@ -27,7 +27,7 @@ pub(crate) fn record_seen(
     row: &mut InvocationRow,
     seen: u32,
 ) -> Result<(), ReadError> {
-    if !txn.has_level(level::HANDLED_ENTRIES) {
+    if !txn.has_level(history::HANDLED_ENTRIES) {
         return Ok(());
     }
     row.handled_len = row.journal_len;

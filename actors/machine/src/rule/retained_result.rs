@@ -5,17 +5,17 @@
 
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis};
-use abide_model::level;
 use abide_model::table::{CompletionRow, Completions, Expiries, Expiry, ExpiryKey, Results, Table as _, result};
 use abide_model::view::{ReadError, RowKey};
 
 use super::expiry;
+use crate::history;
 use crate::txn::Txn;
 
 /// Stores the result of an id that has none, until `row.expires_at`.
 pub(crate) fn insert(txn: &mut Txn<'_>, id: InvocationId, row: &CompletionRow) {
     let due = Millis(row.expires_at);
-    if txn.has_level(level::ORDERED_RESULTS) {
+    if txn.has_level(history::ORDERED_RESULTS) {
         txn.insert_pointer(id, due);
         txn.insert::<Results>(&(due, id), row);
         txn.emit(Effect::TimerSet { due });

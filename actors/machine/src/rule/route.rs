@@ -6,11 +6,11 @@
 use abide_model::command::{OutboxBody, OutboxMessage, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::level;
 use abide_model::table::{Direction, ImportAliases, Outbox, SequenceRow, Sequences};
 use abide_model::view::ReadError;
 
 use super::{call_cycle, control, erasure, import_source, notify, permit, signal, unique_claim};
+use crate::history;
 use crate::txn::Txn;
 
 /// Journal entries of killed invocations after which a command postpones further kills.
@@ -19,7 +19,7 @@ const KILLED_ENTRIES_SOFT_MAX: usize = 4_096;
 /// Sends `body` to its partition. Drops malformed messages, which only a bug can produce.
 pub(crate) fn send(txn: &mut Txn<'_>, mut body: OutboxBody) -> Result<(), ReadError> {
     if let OutboxBody::Invoke(invoke) = &mut body
-        && !txn.has_level(level::AWAKEABLE_TOKENS)
+        && !txn.has_level(history::AWAKEABLE_TOKENS)
     {
         // Builds at level 1 store the message without a token.
         invoke.awakeable_token.clear();
@@ -65,7 +65,7 @@ pub(crate) fn take(txn: &mut Txn<'_>, mut message: OutboxMessage) -> Result<(), 
         Some(OutboxBody::Control(it))
             if it.verb() == Verb::Kill
                 && txn.killed_entries >= KILLED_ENTRIES_SOFT_MAX
-                && txn.has_level(level::CHUNKED_KILLS) =>
+                && txn.has_level(history::CHUNKED_KILLS) =>
         {
             send_later(txn, OutboxBody::Control(it))
         }

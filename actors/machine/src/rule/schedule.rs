@@ -41,7 +41,6 @@ use abide_model::command::{
 };
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{InvocationId, Millis, PartitionId, ScheduleId};
-use abide_model::level;
 use abide_model::limits;
 use abide_model::protocol::Code;
 use abide_model::table::{ScheduleRow, Schedules, TimerKey, Timers};
@@ -49,6 +48,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::{accept, refusal, route, start};
+use crate::history;
 use crate::txn::Txn;
 
 pub(crate) fn carry_out(txn: &mut Txn<'_>, command: ScheduleCommand) -> Result<Answer, ReadError> {
@@ -58,7 +58,7 @@ pub(crate) fn carry_out(txn: &mut Txn<'_>, command: ScheduleCommand) -> Result<A
     let Some(id) = ScheduleId::from_bytes(&command.id) else {
         return Ok(refusal::invalid("the id of the schedule is malformed"));
     };
-    let zone_offset = command.zone_offset.filter(|_| txn.has_level(level::ZONE_OFFSETS));
+    let zone_offset = command.zone_offset.filter(|_| txn.has_level(history::ZONE_OFFSETS));
     match action {
         ScheduleAction::Put(definition) => {
             // Guessing at an unknown value would make replicas diverge.
@@ -332,7 +332,7 @@ pub(crate) fn run_ended(
 ) -> Result<(), ReadError> {
     let Some(mut row) = txn.get::<Schedules>(&id)?.filter(|row| row.incarnation == incarnation) else { return Ok(()) };
     row.active.retain(|active| active != run);
-    let is_cancelled = outcome.is_cancellation() && txn.has_level(level::CANCELLED_RUNS);
+    let is_cancelled = outcome.is_cancellation() && txn.has_level(history::CANCELLED_RUNS);
     let cancels_others = row.definition.as_ref().is_some_and(|it| it.overlap() == Overlap::CancelOther);
     row.cancelled = if is_cancelled && cancels_others { row.cancelled.saturating_add(1) } else { 0 };
     match &outcome.kind {
@@ -354,7 +354,7 @@ pub(crate) fn run_ended(
 
 fn note_fault(txn: &Txn<'_>, row: &mut ScheduleRow, fault: &str) {
     row.last_fault = cut(fault);
-    if row.failing_since == 0 && txn.has_level(level::FIRST_FAILURE_TIMES) {
+    if row.failing_since == 0 && txn.has_level(history::FIRST_FAILURE_TIMES) {
         row.failing_since = txn.now().0;
     }
 }

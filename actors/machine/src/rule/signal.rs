@@ -18,7 +18,6 @@ use abide_model::command::{Form, Outcome, Signal, Verb};
 use abide_model::effect::Answer;
 use abide_model::error::{CANCELLED, OVERLOADED};
 use abide_model::id::{AwakeableId, InvocationId, Millis};
-use abide_model::level;
 use abide_model::limits;
 use abide_model::protocol::{
     Code, Failure, Input, Notification, NotificationId, NotificationResult, RawMessage, SIGNAL_CANCEL, SignalId,
@@ -31,6 +30,7 @@ use subtle::ConstantTimeEq as _;
 
 use super::complete::{self, EndCause, Record};
 use super::{accept, control, import_source, named_timer, notify, prepared, refusal, retries, start};
+use crate::history;
 use crate::txn::Txn;
 
 /// Journal length at which external signals are refused, so that they cannot starve the flow.
@@ -96,7 +96,7 @@ fn deliver_with(txn: &mut Txn<'_>, signal: &Signal, may_refuse: bool) -> Result<
     let is_early = !control::has_started(&row);
     let is_edit = row.target.as_ref().is_some_and(|target| target.form() == Form::Edit);
     // A turn keeps early signals too, because its handler may be a flow by the time it starts.
-    let keeps_early = is_early && !is_edit && txn.has_level(level::EARLY_SIGNALS);
+    let keeps_early = is_early && !is_edit && txn.has_level(history::EARLY_SIGNALS);
     let needs_room = if keeps_early { !is_cancel } else { accept::can_listen(&row) };
     if may_refuse && needs_room && !has_room(txn, &row, is_cancel) {
         let size = match row.journal_bytes {
@@ -164,7 +164,7 @@ pub(crate) fn end_unstarted(txn: &mut Txn<'_>, id: InvocationId, row: &Invocatio
 /// Returns whether the invocation is a turn that would keep the result of an awakeable until it starts as a flow.
 fn may_get_token_later(txn: &Txn<'_>, row: &InvocationRow) -> bool {
     let is_turn = row.target.as_ref().is_some_and(|target| target.form() == Form::Turn);
-    is_turn && !control::has_started(row) && txn.has_level(level::EARLY_SIGNALS)
+    is_turn && !control::has_started(row) && txn.has_level(history::EARLY_SIGNALS)
 }
 
 /// Returns whether `given` is the invocation's awakeable token. An invocation without a token accepts any.
@@ -194,7 +194,7 @@ fn cancel(
     retries::take_wake(&mut row);
     let needs_attempt = match row.status {
         Some(Status::Paused(_)) => true,
-        Some(Status::BackingOff(due)) if txn.has_level(level::PROMPT_CANCELLATION) => {
+        Some(Status::BackingOff(due)) if txn.has_level(history::PROMPT_CANCELLATION) => {
             txn.delete::<Timers>(&TimerKey::retry(Millis(due), id));
             true
         }

@@ -3,7 +3,6 @@
 use abide_model::command::Next;
 use abide_model::effect::{Effect, Work};
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::limits::FAILURES_KEPT;
 use abide_model::protocol::Failure;
 use abide_model::table::{
@@ -14,6 +13,7 @@ use abide_model::trace::SpanOutcome;
 use abide_model::view::ReadError;
 
 use super::{permit, retries, trace};
+use crate::history;
 use crate::txn::Txn;
 
 /// Makes the next attempt of `id` due. Attempts are numbered so that late messages from an older one can be dropped.
@@ -24,7 +24,7 @@ pub(crate) fn start(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow
 
 /// As [`start`], but the caller writes the row.
 pub(crate) fn make_due(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) {
-    let term = if txn.has_level(level::CHUNKED_TAKEOVER) { txn.leader_term() } else { 0 };
+    let term = if txn.has_level(history::CHUNKED_TAKEOVER) { txn.leader_term() } else { 0 };
     let ready = ReadyRow { term, lease: None };
     // Only running invocations already have a ready row. An insert lets the overlay drop a short-lived row.
     if matches!(row.status, Some(Status::Running(_))) {
@@ -47,7 +47,7 @@ pub(crate) fn begin(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow
 }
 
 pub(crate) fn count_attempt(txn: &Txn<'_>, row: &mut InvocationRow) {
-    if row.attempt == 0 && txn.has_level(level::START_TIMES) {
+    if row.attempt == 0 && txn.has_level(history::START_TIMES) {
         row.started_at = txn.now().0;
     }
     row.attempt += 1;
@@ -103,7 +103,7 @@ pub(crate) fn remember_failure(
         next,
     });
     let surplus = history.attempts.len().saturating_sub(FAILURES_KEPT);
-    if surplus > 0 && txn.has_level(level::FIRST_FAILURE_TIMES) {
+    if surplus > 0 && txn.has_level(history::FIRST_FAILURE_TIMES) {
         history.first_at = history.since();
     }
     history.attempts.drain(..surplus);

@@ -16,7 +16,6 @@
 use abide_model::command::{FieldChange, StateVersion};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis, ObjectId};
-use abide_model::level;
 use abide_model::limits;
 use abide_model::table::{
     Empty, Expiries, Expiry, ExpiryKey, Fields, FieldsPlace, Invocations, ObjectRow, Objects, StateRow, States,
@@ -26,6 +25,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::{caller, collection, expiry, state_size};
+use crate::history;
 use crate::txn::Txn;
 
 /// Returns whether a field's name or value exceeds its limit.
@@ -63,11 +63,11 @@ pub(crate) fn write_of(
     if !row.collections.is_empty() {
         collection::bind(txn, &mut row.collections, changes);
     }
-    if let Some(place) = row.overwritten_here(txn.version(), changes)? {
+    if let Some(place) = row.overwritten_here(changes, txn.inline_state_bytes_max())? {
         row.fields = Some(place);
         return Ok(());
     }
-    let begins = row.is_stateless() && txn.has_level(level::INLINE_STATE);
+    let begins = row.is_stateless() && txn.has_level(history::INLINE_STATE);
     let Some(mut fields) = row.fields_here()?.or_else(|| begins.then(Fields::new)) else {
         row.state_bytes = if txn.has_quotas() { state_size::apart(txn, object, row)? } else { 0 };
         for FieldChange { field, value } in changes {
@@ -89,7 +89,7 @@ pub(crate) fn write_of(
             None => fields.remove(field),
         };
     }
-    row.fields = Some(FieldsPlace::here_at(txn.version(), &fields).unwrap_or_else(|| {
+    row.fields = Some(FieldsPlace::here_within(&fields, txn.inline_state_bytes_max()).unwrap_or_else(|| {
         for (field, value) in fields {
             if txn.has_quotas() {
                 row.state_bytes += state_size::of_field(&field, Some(&value));
@@ -128,7 +128,7 @@ pub(crate) fn clear(txn: &mut Txn<'_>, object: &ObjectId) -> Result<usize, ReadE
     }
     // Later fields may fit inline again.
     if let Some(mut row) =
-        row.filter(|row| row.fields.is_some() || row.state_bytes > 0 || txn.has_level(level::INLINE_STATE))
+        row.filter(|row| row.fields.is_some() || row.state_bytes > 0 || txn.has_level(history::INLINE_STATE))
     {
         row.state_bytes = 0;
         row.life = 0;

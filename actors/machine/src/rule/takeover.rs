@@ -1,6 +1,6 @@
 //! Finds the work that the previous leader left: queued turns, running attempts and due schedules.
 //!
-//! From [`level::CHUNKED_TAKEOVER`] on, one command handles a chunk of each table. [`Takeovers`] stores the
+//! From [`history::CHUNKED_TAKEOVER`] on, one command handles a chunk of each table. [`Takeovers`] stores the
 //! positions, and each `FireTimers` continues from there. New requests run meanwhile, so later chunks skip the work
 //! that this leader has already begun.
 //!
@@ -10,7 +10,6 @@
 use abide_model::command::{Form, Priority};
 use abide_model::effect::Effect;
 use abide_model::id::ObjectId;
-use abide_model::level;
 use abide_model::table::{
     Invocations, Lanes, MailboxPosition, MailboxRow, Mailboxes, Objects, Ready, Schedules, Status, Table, TakeoverRow,
     Takeovers,
@@ -19,6 +18,7 @@ use abide_model::view::{ReadError, RowKey, View as _};
 use bytes::Bytes;
 
 use super::{lease, mailbox, start};
+use crate::history;
 use crate::txn::Txn;
 
 /// Maximum rows of one table in a chunk.
@@ -28,7 +28,7 @@ const CHUNK_BYTES_SOFT_MAX: usize = 8 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Chunk {
-    /// All rows, as builds before [`level::CHUNKED_TAKEOVER`] apply a leader's start.
+    /// All rows, as builds before [`history::CHUNKED_TAKEOVER`] apply a leader's start.
     Whole,
     First,
     Later,
@@ -47,7 +47,7 @@ pub(crate) fn begin(txn: &mut Txn<'_>) -> Result<(), ReadError> {
         txn.delete::<Takeovers>(&());
     }
     // A leader that leaves during its takeover knows nothing about the remaining attempts of its lost predecessor.
-    let has_lost_attempts = txn.has_level(level::UNSTARTED_CANCELS)
+    let has_lost_attempts = txn.has_level(history::UNSTARTED_CANCELS)
         && earlier.as_ref().is_some_and(|row| row.ready.is_some() && !row.is_planned);
     let positions = TakeoverRow {
         is_planned: earlier.is_some_and(|row| row.is_leaving) && !has_lost_attempts,
@@ -57,7 +57,7 @@ pub(crate) fn begin(txn: &mut Txn<'_>) -> Result<(), ReadError> {
         ready: position(&Ready::whole().0),
         schedules: position(&Schedules::whole().0),
     };
-    advance(txn, positions, if txn.has_level(level::CHUNKED_TAKEOVER) { Chunk::First } else { Chunk::Whole })
+    advance(txn, positions, if txn.has_level(history::CHUNKED_TAKEOVER) { Chunk::First } else { Chunk::Whole })
 }
 
 /// Handles the next chunk, if there is one. Call this before the command writes, because the scans do not see its

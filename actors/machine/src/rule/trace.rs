@@ -6,7 +6,6 @@
 use abide_model::command::Invoke;
 use abide_model::effect::Effect;
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::protocol::{
     Call, Code, Notification, NotificationId, NotificationResult, PlainCommand, RawMessage, Sleep,
 };
@@ -14,11 +13,12 @@ use abide_model::table::{InvocationRow, JournalRow};
 use abide_model::trace::{OPEN_SPANS_MAX, OpenSpan, Span, SpanKind, SpanOutcome, TraceContext, TraceRow, shortened};
 
 use super::accept;
+use crate::history;
 use crate::txn::Txn;
 
 /// Returns the trace for the row of a new invocation.
 pub(crate) fn begin(txn: &Txn<'_>, invoke: &Invoke) -> Option<Box<TraceRow>> {
-    TraceContext::of(&invoke.headers).filter(|_| txn.has_level(level::TRACES)).map(TraceRow::boxed)
+    TraceContext::of(&invoke.headers).filter(|_| txn.has_level(history::TRACES)).map(TraceRow::boxed)
 }
 
 /// Ends the invocation's span and all that are open below it.

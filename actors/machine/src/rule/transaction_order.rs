@@ -13,7 +13,6 @@
 use abide_model::command::Target;
 use abide_model::error::MAILBOX_FULL;
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_model::table::{Counts, Empty, Group, InvocationRow, Invocations, Status, StatusKind, TransactionLines};
 use abide_model::transaction::{LineRow, line_anchor};
@@ -21,6 +20,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::{postpone, transaction_part};
+use crate::history;
 use crate::txn::Txn;
 
 /// The members that may queue at once. A single one per trip through a busy mailbox might never drain the line.
@@ -63,7 +63,7 @@ pub(super) fn refuse_if_full(txn: &Txn<'_>, first: &Target) -> Result<Option<Fai
 }
 
 pub(super) fn on_postponed(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<(), ReadError> {
-    if txn.has_level(level::ORDERED_TRANSACTIONS) { join(txn, id, row) } else { Ok(()) }
+    if txn.has_level(history::ORDERED_TRANSACTIONS) { join(txn, id, row) } else { Ok(()) }
 }
 
 /// Takes a transaction that [`must_wait`] out of its mailbox.

@@ -8,7 +8,6 @@ use abide_model::command::{Form, Invoke, OutboxBody, Outcome, OutcomeKind, Sink,
 use abide_model::effect::{Effect, Work};
 use abide_model::error::{INVALID_REQUEST, KEY_BUSY, TOO_LARGE, UNSUPPORTED};
 use abide_model::id::{InvocationId, Millis};
-use abide_model::level;
 use abide_model::limits::{PART_BYTES_MAX, PART_FLOW_WAIT_MS, PART_WAIT_MS, PARTS_MAX};
 use abide_model::protocol::Failure;
 use abide_model::table::{InvocationRow, Invocations, LaterParts, Objects, TimerKey, TimerKind, Timers};
@@ -20,6 +19,7 @@ use prost::Message as _;
 
 use super::complete::EndCause;
 use super::{accept, erasure, mailbox, postpone, route, start};
+use crate::history;
 use crate::txn::Txn;
 
 #[inline]
@@ -54,7 +54,7 @@ pub(crate) fn refuse_reordered(invoke: &Invoke, known: Option<&Target>) -> Optio
 pub(crate) fn store_later(txn: &mut Txn<'_>, id: InvocationId, target: &Target, parts: &[Invoke]) {
     if !parts.is_empty() {
         txn.insert::<LaterParts>(&id, &LaterPartsRow { parts: parts.to_vec() });
-        if txn.has_level(level::COMPLETE_ERASURES) && target.part.as_ref().is_some_and(|part| part.is_first()) {
+        if txn.has_level(history::COMPLETE_ERASURES) && target.part.as_ref().is_some_and(|part| part.is_first()) {
             erasure::results::list(txn, id, target);
         }
     }
@@ -85,7 +85,7 @@ pub(crate) fn invoke_successor(
         transaction: if own.is_first() { sink.caller.clone() } else { own.transaction.clone() },
         later: own.later[1..].to_vec(),
         refusal: None,
-        patience_ms: if txn.has_level(level::POSTPONED_TURNS) { own.patience_ms.max(PART_FLOW_WAIT_MS) } else { 0 },
+        patience_ms: if txn.has_level(history::POSTPONED_TURNS) { own.patience_ms.max(PART_FLOW_WAIT_MS) } else { 0 },
     }));
     next.sink = Some(sink);
     next.headers = start::work(txn, id, row)?.headers;
@@ -161,7 +161,7 @@ pub(crate) fn end_wait(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow)
     if holder == Some(id) {
         if let Some(object) = row.target.as_ref().and_then(Target::object)
             && !row.is_prepared()
-            && txn.has_level(level::HELD_PARTS)
+            && txn.has_level(history::HELD_PARTS)
         {
             // A leader that began during the wait does not know the part, so it could not report a hold.
             let work = start::work(txn, id, row)?;
@@ -194,7 +194,7 @@ fn give_up(
     let text = format!("the key was not free within {PART_WAIT_MS} ms, because {cause}; nothing was changed");
     let outcome = Outcome::failure(Failure::coded(409, KEY_BUSY, text));
     let is_first = of(row).is_some_and(PartLink::is_first);
-    let is_reported = if is_first { txn.has_level(level::POSTPONED_TURNS) } else { postponable(row).is_some() };
+    let is_reported = if is_first { txn.has_level(history::POSTPONED_TURNS) } else { postponable(row).is_some() };
     postpone::or_complete(txn, id, row, outcome, is_reported.then_some(obstacle))
 }
 

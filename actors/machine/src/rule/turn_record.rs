@@ -2,13 +2,13 @@
 
 use abide_model::command::{Invoke, OutboxBody, Signal, Turn};
 use abide_model::id::{ActivationId, InvocationId, ObjectId};
-use abide_model::level;
 use abide_model::protocol::{SIGNAL_CANCEL, SignalId, SignalResult, Void};
 use abide_model::table::ObjectRow;
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::{caller, collection, route, state};
+use crate::history;
 use crate::txn::Txn;
 
 /// Writes the changed fields of the object, whose row is given, and sends the messages.
@@ -49,7 +49,7 @@ pub(crate) fn commit(
 
 fn cancel(txn: &mut Txn<'_>, target: Bytes) -> Result<(), ReadError> {
     // Builds at level 1 ignore `cancels`.
-    if txn.has_level(level::PROMPT_CANCELLATION) {
+    if txn.has_level(history::PROMPT_CANCELLATION) {
         let signal = Some(SignalId::Index(SIGNAL_CANCEL));
         let result = Some(SignalResult::Void(Void {}));
         route::send(txn, OutboxBody::Signal(Signal { target, signal, result, awakeable_token: Some(Bytes::new()) }))?;

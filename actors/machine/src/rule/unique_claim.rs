@@ -5,7 +5,6 @@
 use abide_model::command::{OutboxBody, Outcome, Response, Sink, Target};
 use abide_model::id::{InvocationId, ObjectId, PartitionKey};
 use abide_model::index::claim::{ClaimAction, ClaimMessage, ClaimRow, UniqueValue};
-use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{Claims, Duplicates, Empty, Invocations, Prepared, Table as _};
@@ -15,6 +14,7 @@ use bytes::Bytes;
 
 use super::index::unique;
 use super::{route, transaction_part};
+use crate::history;
 use crate::txn::Txn;
 
 /// Holders that a message reads: its own, and two others, which are still duplicates without it.
@@ -30,7 +30,7 @@ pub(crate) fn reserve(
     sink: Sink,
 ) -> Result<(), ReadError> {
     let action = ClaimAction::Reserve.into();
-    let is_named = txn.has_level(level::POSTPONED_TURNS);
+    let is_named = txn.has_level(history::POSTPONED_TURNS);
     let reserved_by = if is_named { Bytes::copy_from_slice(&transaction.to_bytes()) } else { Bytes::new() };
     let message =
         ClaimMessage { action, value, holder: object.key.clone(), sink: Some(sink), reserved_by, rival_key: 0 };
@@ -125,7 +125,7 @@ fn respond(txn: &mut Txn<'_>, mut message: ClaimMessage, rivals: &[(UniqueValue,
         [rival @ (_, key)] => {
             let ClaimRow { reserved_by } = txn.get::<Claims>(rival)?.unwrap_or_default();
             let is_stored = reserved_by.is_empty();
-            // A request names its transaction only from `level::POSTPONED_TURNS` on.
+            // A request names its transaction only from `history::POSTPONED_TURNS` on.
             if is_stored && !is_recheck && !message.reserved_by.is_empty() {
                 message.set_action(ClaimAction::Flush);
                 message.rival_key = PartitionKey::of(key).0;

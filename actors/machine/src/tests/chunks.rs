@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use abide_model::codec::LEVEL_12;
 use abide_model::command::{Body, Command, Deliver, Invoke, OutboxAck, Turn, Verb};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, PartitionId, ScheduleId};

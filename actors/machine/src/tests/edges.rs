@@ -1,6 +1,5 @@
 //! Edge cases of messages, journals and logs of earlier builds.
 
-use abide_model::codec;
 use abide_model::command::{Append, Body, Command, Invoke, StateEdit, Turn};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::ObjectId;
@@ -31,7 +30,7 @@ fn sending(send: Invoke) -> Body {
 #[test]
 fn message_to_full_mailbox_in_older_entry_becomes_a_letter() {
     let mut world = World::new();
-    world.machine.set_version(codec::LEVEL_8);
+    world.machine.set_version(LEVEL_8);
     let full: ObjectId = object("full");
     world.rows.0.insert(
         Objects::encode_key(&full),
@@ -76,7 +75,7 @@ fn workflow_whose_result_is_not_kept_leaves_nothing() {
 #[test]
 fn signals_in_older_entries_leave_room_for_the_flow() {
     let mut world = World::new();
-    world.machine.set_version(codec::LEVEL_8);
+    world.machine.set_version(LEVEL_8);
     let flow = world.start_flow(1, plain_flow());
     let mut refused = 0;
     for number in 0..JOURNAL_ENTRIES_MAX {

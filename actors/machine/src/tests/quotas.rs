@@ -1,6 +1,5 @@
 //! Mailboxes, dead letters, state and journals at their limits.
 
-use abide_model::codec::{LEVEL_8, LEVEL_9, LEVEL_13, LEVEL_14};
 use abide_model::command::{
     Append, Body, Deliver, FlowMessage, Invoke, LetterCommand, OutboxBody, OutboxMessage, OutcomeKind, StateEdit, Turn,
     Verb,

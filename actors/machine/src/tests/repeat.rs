@@ -82,7 +82,7 @@ fn delayed_send_repeated_in_any_status_returns_the_first_time() {
     world.append(id(1), vec![output("ok"), end()]);
     assert_eq!(world.apply_request(5, send(3000))[0], repeated, "completed");
 
-    older.machine.set_version(abide_model::codec::LEVEL_8);
+    older.machine.set_version(LEVEL_8);
     older.apply(send(2000));
     assert_eq!(older.row(id(1)).execute_at, 0, "released builds do not store it");
     assert_eq!(older.apply_request(5, send(2500))[0], repeated);

@@ -21,7 +21,7 @@ fn dead_letter_does_not_visit_dropped_ones() {
     let mut rows = CountingView::default();
     let mut machine = World::of(0, 2).machine;
     // This level drops letters of any age.
-    machine.set_version(abide_model::codec::LEVEL_13);
+    machine.set_version(LEVEL_13);
     for n in 1..LETTERS_MAX + 100 {
         let visited = apply(&mut rows, &mut machine, delivery(n, [invalid(n, Bytes::new())]));
         assert!(visited < 10, "letter {n} visited {visited} rows");

@@ -50,13 +50,13 @@ pub enum MetaAction {
     /// level 13.
     #[prost(uint32, tag = "12")]
     ReplaceNode(u32),
-    /// Needs [`crate::level::HOLDS`].
+    /// Needs level 14.
     #[prost(message, tag = "13")]
     Hold(Box<HoldCommand>),
-    /// Needs [`crate::level::SUBSCRIPTIONS`].
+    /// Needs level 14.
     #[prost(message, tag = "14")]
     Subscriptions(Box<SubscriptionsRow>),
-    /// Needs [`crate::level::SCOPE_RULES`].
+    /// Needs level 14.
     #[prost(message, tag = "18")]
     ScopeRules(ScopeRuleCommand),
 }
@@ -73,7 +73,7 @@ pub struct FoundCluster {
     pub node: u32,
     #[prost(message, optional, tag = "4")]
     pub info: Option<NodeInfo>,
-    /// Whether the cluster starts with [`crate::setting::ONE_BUILD`]. Never set below [`crate::level::ACTIVE_BUILDS`].
+    /// Whether the cluster starts with [`crate::setting::ONE_BUILD`]. Never set below level 15.
     #[prost(bool, tag = "5")]
     pub runs_one_build: bool,
 }

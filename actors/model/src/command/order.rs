@@ -30,12 +30,12 @@ pub struct Control {
     /// batch.
     #[prost(message, optional, boxed, tag = "20")]
     pub receipt: Option<Box<Receipt>>,
-    /// A permit to release in its limit's partition, in an order without a target. Since
-    /// [`crate::level::PERMIT_RECOVERY`]. From [`crate::level::SCOPE_RULES`] on, an update resizes the limit instead.
+    /// A permit to release in its limit's partition, in an order without a target. Since level 13. From level 14 on, an
+    /// update resizes the limit instead.
     #[prost(message, optional, boxed, tag = "21")]
     pub release: Option<Box<PermitMessage>>,
     /// Binary id of the flow that passes its cancellation or kill on. The order applies only if that flow created the
-    /// target. Since [`crate::level::JOINED_CALLS`].
+    /// target. Since level 14.
     #[prost(bytes = "vec", optional, tag = "22")]
     pub creator: Option<Vec<u8>>,
 }
@@ -67,9 +67,9 @@ pub enum Verb {
     Restart = 6,
     /// Changes the start time of a delayed invocation.
     Reschedule = 7,
-    /// Continues a prepared turn as if it had received a success. Since [`crate::level::TRANSACTIONS`].
+    /// Continues a prepared turn as if it had received a success. Since level 13.
     Commit = 8,
-    /// Ends a prepared turn as if it had received a failure. Since [`crate::level::TRANSACTIONS`].
+    /// Ends a prepared turn as if it had received a failure. Since level 13.
     Abort = 9,
 }
 
@@ -92,8 +92,7 @@ pub struct LetterCommand {
     pub receipt: Option<Box<Receipt>>,
 }
 
-/// The idempotency key of an order and the invocation that the order creates. Ignored before
-/// [`crate::level::RECEIPTS`].
+/// The idempotency key of an order and the invocation that the order creates. Ignored before level 11.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Receipt {
     /// A hash of the key and the order's subject, in the form of a binary id.

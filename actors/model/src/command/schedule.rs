@@ -14,7 +14,7 @@ pub struct ScheduleCommand {
     pub id: Bytes,
     #[prost(oneof = "ScheduleAction", tags = "2, 3, 4, 5, 6, 7, 9")]
     pub action: Option<ScheduleAction>,
-    /// Makes a put conditional. Ignored before [`crate::level::CONDITIONAL_SCHEDULE_EDITS`].
+    /// Makes a put conditional. Ignored before level 9.
     #[prost(message, optional, tag = "8")]
     pub edit: Option<ScheduleEdit>,
     /// The [`crate::table::ScheduleRow::zone_offset`] of the due time that the action sets.
@@ -57,7 +57,7 @@ pub enum ScheduleAction {
     /// Starts the runs that are due.
     #[prost(message, tag = "7")]
     Fire(ScheduleFire),
-    /// Starts the queued run whose time is [`ScheduleFire::due`]. Since [`crate::level::QUEUED_RUNS`].
+    /// Starts the queued run whose time is [`ScheduleFire::due`]. Since level 14.
     #[prost(message, tag = "9")]
     Dequeue(ScheduleFire),
 }
@@ -105,11 +105,11 @@ pub struct ScheduleDefinition {
     /// Created paused.
     #[prost(bool, tag = "12")]
     pub paused: bool,
-    /// Whether a program declares the schedule in its code. Never set before [`crate::level::CODE_MARKS`].
+    /// Whether a program declares the schedule in its code. Never set before level 13.
     #[prost(bool, tag = "13")]
     pub declared: bool,
     /// Whether some build could decode `input`. The runs then have [`super::Target::waits_for_code`]. Never set before
-    /// [`crate::level::CODE_MARKS`].
+    /// level 13.
     #[prost(bool, tag = "14")]
     pub input_was_readable: bool,
 }
@@ -157,10 +157,10 @@ pub struct ScheduleFire {
     /// The error that prevented the runs, for display; empty on success.
     #[prost(string, tag = "5")]
     pub fault: String,
-    /// Times to add to [`crate::table::ScheduleRow::queued`]. Since [`crate::level::QUEUED_RUNS`].
+    /// Times to add to [`crate::table::ScheduleRow::queued`]. Since level 14.
     #[prost(uint64, repeated, tag = "6")]
     pub queued: Vec<u64>,
-    /// The next [`crate::table::ScheduleRow::missed_until`]. Since [`crate::level::QUEUED_RUNS`].
+    /// The next [`crate::table::ScheduleRow::missed_until`]. Since level 14.
     #[prost(uint64, optional, tag = "7")]
     pub missed_until: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! Claims keep the values of a unique field distinct. Since [`crate::level::TRANSACTIONS`].
+//! Claims keep the values of a unique field distinct. Since level 13.
 //!
 //! An object claims a value while its state has that value, or while its prepared turn has reserved it. The partition
 //! of the value's hash stores the claims. All messages about one claim come from the object's partition, so they
@@ -108,7 +108,7 @@ pub enum ClaimAction {
     Record = 1,
     Release = 2,
     /// Takes a refused reservation to the rival's partition, which returns it as a [`Self::Recheck`]. That message
-    /// follows any release that the rival has committed. Since [`crate::level::POSTPONED_TURNS`].
+    /// follows any release that the rival has committed. Since level 14.
     Flush = 3,
     /// Responds to the sink with the refusal, or with an obstacle if the rival's claim is gone.
     Recheck = 4,
@@ -145,7 +145,7 @@ impl ClaimMessage {
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ClaimRow {
     /// Binary id of the turn or transaction that has reserved the value; empty once the object stores it. Since
-    /// [`crate::level::POSTPONED_TURNS`].
+    /// level 14.
     #[prost(bytes = "bytes", tag = "1")]
     pub reserved_by: Bytes,
 }

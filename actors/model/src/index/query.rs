@@ -164,7 +164,7 @@ impl IndexScan {
         };
         if query.selects_other_kinds {
             scan.set_kinds(KindFilter::Others);
-            // Earlier builds ignore the filter, and must then count nothing.
+            // An enum or an untyped field has no values of other kinds. Its scan obeys the bounds, so they are empty.
             scan.to.clone_from(&scan.from);
         }
         if !query.is_count {

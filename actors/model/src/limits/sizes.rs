@@ -1,14 +1,12 @@
-//! Limits that depend on the feature level.
+//! The size limits that the rules of the machine check.
 
 use super::{
     BODY_BYTES_MAX, COMMAND_BYTES_MAX, DEPLOYMENTS_MAX, HEADERS_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX,
     MANIFEST_BYTES_MAX, RESULT_BYTES_MAX, STATE_NAME_BYTES_MAX, STATE_VALUE_BYTES_MAX, TURN_BYTES_MAX,
 };
-use crate::level;
 
-/// The size limits of one feature level. A cluster keeps the lower ones until all its nodes are upgraded.
+/// A set of size limits. Nodes use [`SizeLimits::NEWEST`], and the machine has lower ones for old log entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SizeLimits {
     /// Bytes of a handler's argument.
     pub body: usize,
@@ -35,23 +33,7 @@ pub struct SizeLimits {
 }
 
 impl SizeLimits {
-    /// The limits of levels 1 to 8.
-    pub const BEFORE_LEVEL_9: Self = Self {
-        body: 8 << 20,
-        key: 1 << 10,
-        idempotency_key: 256,
-        state_value: 4 << 20,
-        result: 16 << 20,
-        turn: 16 << 20,
-        command: 24 << 20,
-        headers: 64,
-        ..Self::BEFORE_LEVEL_14
-    };
-
-    /// The limits of levels 9 to 13.
-    const BEFORE_LEVEL_14: Self = Self { state_name: 256, manifest: 256 << 10, deployments: 256, ..Self::NEWEST };
-
-    /// The limits of the newest format.
+    /// The limits of every level that a node runs at.
     pub const NEWEST: Self = Self {
         body: BODY_BYTES_MAX,
         key: KEY_BYTES_MAX,
@@ -65,21 +47,8 @@ impl SizeLimits {
         manifest: MANIFEST_BYTES_MAX,
         deployments: DEPLOYMENTS_MAX,
     };
-
-    /// Returns the limits for log entries of `version`.
-    #[inline]
-    #[must_use]
-    pub const fn of(version: u8) -> &'static Self {
-        if version >= level::LARGER_DEPLOYMENTS {
-            &Self::NEWEST
-        } else if version >= level::LARGER_SIZES {
-            &Self::BEFORE_LEVEL_14
-        } else {
-            &Self::BEFORE_LEVEL_9
-        }
-    }
 }
 
 /// A flow's call with a larger argument, in bytes, carries it only in the journal entry and not again in
 /// [`FlowMessage::callee`](crate::command::FlowMessage::callee). Builds before level 9 never proposed such a call.
-pub const REPEATED_ARGUMENT_BYTES_MAX: usize = SizeLimits::BEFORE_LEVEL_9.body;
+pub const REPEATED_ARGUMENT_BYTES_MAX: usize = 8 << 20;

@@ -1,4 +1,4 @@
-//! Quotas of tokens and services. Each is a row of [`crate::table::Settings`], since [`crate::level::NAMED_QUOTAS`].
+//! Quotas of tokens and services. Each is a row of [`crate::table::Settings`], since level 11.
 
 use std::fmt;
 

@@ -15,11 +15,10 @@ use prost::Message;
 
 use super::key::KeyWriter;
 use super::{FieldsPlace, ObjectRow, States, Table};
-use crate::codec::{self, CodecError};
+use crate::codec::CodecError;
 use crate::collection::{CollectionHead, CollectionId};
 use crate::command::{FieldChange, StateVersion};
 use crate::id::ObjectId;
-use crate::level;
 use crate::raw::{RawView, ReadError, RowKey};
 use crate::view::View as _;
 
@@ -28,7 +27,7 @@ pub type Fields = BTreeMap<String, Bytes>;
 
 /// Maximum bytes of state in the object's row.
 pub const FIELDS_HERE_BYTES_MAX: usize = 4 << 10;
-/// The same before [`level::LARGER_INLINE_STATE`], and for a state with many fields.
+/// The same for a state with many fields.
 const SMALL_STATE_BYTES_MAX: usize = 512;
 /// Maximum fields of a larger state in the object's row, because each change decodes all of them.
 const LARGER_STATE_FIELDS_MAX: usize = 32;
@@ -55,10 +54,10 @@ impl FieldsHere {
         decoded.map_err(|error| CodecError::Malformed { what: "the state of an object", reason: error.to_string() })
     }
 
-    fn place(&self, version: u8) -> Option<FieldsPlace> {
-        let bytes = self.encoded_len();
-        let may_be_larger = version >= level::LARGER_INLINE_STATE && self.fields.len() <= LARGER_STATE_FIELDS_MAX;
-        let fits = bytes <= SMALL_STATE_BYTES_MAX || (may_be_larger && bytes <= FIELDS_HERE_BYTES_MAX);
+    fn place(&self, bytes_max: usize) -> Option<FieldsPlace> {
+        let has_few_fields = self.fields.len() <= LARGER_STATE_FIELDS_MAX;
+        let limit = if has_few_fields { bytes_max } else { bytes_max.min(SMALL_STATE_BYTES_MAX) };
+        let fits = self.encoded_len() <= limit;
         fits.then(|| FieldsPlace::Here(self.encode_to_vec().into()))
     }
 }
@@ -67,14 +66,15 @@ impl FieldsPlace {
     /// Encodes `fields` for the object's row, or returns `None` if they are too large.
     #[must_use]
     pub fn here(fields: &Fields) -> Option<Self> {
-        Self::here_at(codec::newest(), fields)
+        Self::here_within(fields, FIELDS_HERE_BYTES_MAX)
     }
 
-    /// As [`FieldsPlace::here`], under the rules of the feature level `version`.
+    /// As [`FieldsPlace::here`], with `bytes_max` in place of [`FIELDS_HERE_BYTES_MAX`]. Old log entries have a lower
+    /// limit.
     #[must_use]
-    pub fn here_at(version: u8, fields: &Fields) -> Option<Self> {
+    pub fn here_within(fields: &Fields, bytes_max: usize) -> Option<Self> {
         let of = |(name, value): (&String, &Bytes)| FieldHere { name: name.clone(), value: value.clone() };
-        FieldsHere { fields: fields.iter().map(of).collect() }.place(version)
+        FieldsHere { fields: fields.iter().map(of).collect() }.place(bytes_max)
     }
 }
 
@@ -88,11 +88,15 @@ impl ObjectRow {
     }
 
     /// Returns the inline fields with new values, without building a map. Returns `None` unless all changed fields are
-    /// inline before and after.
+    /// inline before and after. `bytes_max` is that of [`FieldsPlace::here_within`].
     ///
     /// # Errors
     /// [`ReadError`] when they do not decode.
-    pub fn overwritten_here(&self, version: u8, changes: &[FieldChange]) -> Result<Option<FieldsPlace>, ReadError> {
+    pub fn overwritten_here(
+        &self,
+        changes: &[FieldChange],
+        bytes_max: usize,
+    ) -> Result<Option<FieldsPlace>, ReadError> {
         let Some(mut here) = FieldsHere::of(self)? else { return Ok(None) };
         for change in changes {
             let (Ok(index), Some(value)) =
@@ -102,7 +106,7 @@ impl ObjectRow {
             };
             here.fields[index].value = value.clone();
         }
-        Ok(here.place(version))
+        Ok(here.place(bytes_max))
     }
 
     #[must_use]
@@ -196,7 +200,7 @@ mod tests {
             |value: &'static str| FieldsPlace::here(&[("a".into(), "1".into()), ("b".into(), value.into())].into());
         let row = ObjectRow { fields: place("2"), ..ObjectRow::default() };
         let after = |field: &str, value| {
-            row.overwritten_here(codec::newest(), &[FieldChange { field: field.into(), value }]).unwrap()
+            row.overwritten_here(&[FieldChange { field: field.into(), value }], FIELDS_HERE_BYTES_MAX).unwrap()
         };
         assert_eq!(after("b", Some("30".into())), place("30"));
         assert_eq!(after("b", Some(vec![0; FIELDS_HERE_BYTES_MAX].into())), None);

@@ -1,7 +1,7 @@
 //! The keys that index and count unfinished and failed invocations.
 //!
 //! Both derive from an invocation's row alone ([`Listing::of`], [`Listing::of_completion`]), so they can be checked
-//! against it. The machine maintains them from log entry version [`crate::level::INVOCATION_INDEX`] on.
+//! against it. The machine maintains them from level 8 on.
 
 mod running;
 

@@ -3,7 +3,7 @@
 //! | form | row of [`Completions`] | its expiry |
 //! |---|---|---|
 //! | whole | the result | an entry of [`super::Expiries`] |
-//! | ordered, since [`crate::level::ORDERED_RESULTS`] | a pointer to the result in [`Results`] | the key of that row |
+//! | ordered, since level 16 | a pointer to the result in [`Results`] | the key of that row |
 //!
 //! Typed reads of [`Completions`] follow pointers, so they see one form. Each pointer leads to a random place of the
 //! store. A scan that needs no order by id should therefore read both tables, and skip pointers with [`held_by`].

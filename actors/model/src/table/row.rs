@@ -145,23 +145,23 @@ pub struct InvocationRow {
     #[prost(bool, tag = "30")]
     pub full: bool,
     /// Size of the journal, as counted by [`crate::quota::journal_entry_bytes`]. 0 for turns, and for flows that were
-    /// accepted before [`crate::level::QUOTAS`]: those keep their limit in entries.
+    /// accepted before level 9: those keep their limit in entries.
     #[prost(uint64, tag = "31")]
     pub journal_bytes: u64,
     /// The value of `journal_bytes` when `full` was set. The room for compensation counts from there.
     #[prost(uint64, tag = "32")]
     pub full_at_bytes: u64,
-    /// The name of the verified caller, or empty. Since [`crate::level::CALLERS`].
+    /// The name of the verified caller, or empty. Since level 11.
     #[prost(string, tag = "60")]
     pub caller: String,
     /// The time that a delayed invocation was accepted for, in ms since the Unix epoch; otherwise 0. Repeated requests
-    /// return it. Since [`crate::level::EXECUTION_TIMES`].
+    /// return it. Since level 9.
     #[prost(uint64, tag = "40")]
     pub execute_at: u64,
-    /// Present if its trace is sampled. Since [`crate::level::TRACES`].
+    /// Present if its trace is sampled. Since level 11.
     #[prost(message, optional, boxed, tag = "50")]
     pub trace: Option<Box<TraceRow>>,
-    /// The permits that it holds or waits for. Since [`crate::level::SHARED_LIMITS`].
+    /// The permits that it holds or waits for. Since level 12.
     #[prost(message, repeated, tag = "33")]
     pub permits: Vec<PermitClaim>,
     /// Whether it changed an object that has collections, so that some may be left without a field.
@@ -170,44 +170,38 @@ pub struct InvocationRow {
     /// As [`Invoke::is_timer`].
     #[prost(bool, tag = "35")]
     pub is_timer: bool,
-    /// Whether a named timer has run no code of a flow, even if its attempt is due. Since
-    /// [`crate::level::TIMER_STARTS`].
+    /// Whether a named timer has run no code of a flow, even if its attempt is due. Since level 15.
     #[prost(bool, tag = "36")]
     pub is_withdrawable: bool,
-    /// Whether it backs off because its leader lacked the code. A new leader starts it at once. Since
-    /// [`crate::level::CODE_WAKES`].
+    /// Whether it backs off because its leader lacked the code. A new leader starts it at once. Since level 15.
     #[prost(bool, tag = "37")]
     pub awaits_code: bool,
-    /// The number of its first attempts that a planned move of the leader replaced before they began. Since
-    /// [`crate::level::UNSTARTED_CANCELS`].
+    /// The number of its first attempts that a planned move of the leader replaced before they began. Since level 16.
     #[prost(uint32, tag = "38")]
     pub skipped_attempts: u32,
-    /// If not 0, the flow runs no step until its journal has a notification from this index on. Since
-    /// [`crate::level::IDLE_MARKS`].
+    /// If not 0, the flow runs no step until its journal has a notification from this index on. Since level 16.
     #[prost(uint32, tag = "39")]
     pub idle_from: u32,
-    /// Since [`crate::level::STEP_RETRIES`].
+    /// Since level 14.
     #[prost(message, optional, boxed, tag = "45")]
     pub retries: Option<Box<crate::retries::StepRetries>>,
-    /// The [`Outcome::owner`] of a flow's result. Since [`crate::level::AUTHORIZATION`].
+    /// The [`Outcome::owner`] of a flow's result. Since level 13.
     #[prost(message, optional, boxed, tag = "70")]
     pub owner: Option<Box<crate::authorization::ResultOwner>>,
-    /// A message with the same id, which runs if this request is refused or ends at an obstacle. Since
-    /// [`crate::level::STANDBY_SENDS`].
+    /// A message with the same id, which runs if this request is refused or ends at an obstacle. Since level 14.
     #[prost(message, optional, boxed, tag = "71")]
     pub standby: Option<Box<Invoke>>,
-    /// See [`InvocationRow::checksum_of`]. 0 without an idempotency key, and before [`crate::level::INPUT_CHECKSUMS`].
+    /// See [`InvocationRow::checksum_of`]. 0 without an idempotency key, and before level 14.
     #[prost(uint32, tag = "72")]
     pub input_checksum: u32,
-    /// The first [`ObjectRow::life`] in which a signal arrived while `owner` was unknown, or 0. Since
-    /// [`crate::level::KEY_LIVES`].
+    /// The first [`ObjectRow::life`] in which a signal arrived while `owner` was unknown, or 0. Since level 14.
     #[prost(fixed64, tag = "73")]
     pub signal_life: u64,
     /// The length of the journal whose results the flow's code had handled when it last stopped to wait, or 0. Code
-    /// that a later attempt runs for these results is a replay. Since [`crate::level::HANDLED_ENTRIES`].
+    /// that a later attempt runs for these results is a replay. Since level 16.
     #[prost(uint32, tag = "46")]
     pub handled_len: u32,
-    /// Since [`crate::level::IMPORTS`].
+    /// Since level 14.
     #[prost(enumeration = "crate::import::Absence", tag = "80")]
     pub absence: i32,
 }
@@ -414,19 +408,18 @@ pub struct CompletionRow {
     /// As [`InvocationRow::trace`], without open spans.
     #[prost(message, optional, boxed, tag = "50")]
     pub trace: Option<Box<TraceRow>>,
-    /// The [packed](crate::journal) entries, or empty if they are gone or in [`super::Journals`]. Since
-    /// [`crate::level::PACKED_JOURNALS`].
+    /// The [packed](crate::journal) entries, or empty if they are gone or in [`super::Journals`]. Since level 13.
     #[prost(bytes = "bytes", tag = "20")]
     pub packed_journal: Bytes,
     /// Whether a call ended at a [`crate::transaction::Obstacle`], so that a send with its id still runs. Since
-    /// [`crate::level::POSTPONED_TURNS`].
+    /// level 14.
     #[prost(bool, tag = "71")]
     pub was_obstructed: bool,
     /// As [`InvocationRow::input_checksum`].
     #[prost(uint32, tag = "72")]
     pub input_checksum: u32,
     /// The failure of a step or an attempt that the invocation did not overcome, unless `outcome` repeats it. Since
-    /// [`crate::level::LAST_FAILURES`].
+    /// level 16.
     #[prost(message, optional, boxed, tag = "21")]
     pub last_failure: Option<Box<Failure>>,
 }
@@ -460,8 +453,7 @@ pub struct FailuresRow {
     /// Total failed attempts, including those no longer kept.
     #[prost(uint32, tag = "2")]
     pub total: u32,
-    /// Log time of the first failure, once `attempts` has dropped it; otherwise 0. Since
-    /// [`crate::level::FIRST_FAILURE_TIMES`].
+    /// Log time of the first failure, once `attempts` has dropped it; otherwise 0. Since level 11.
     #[prost(uint64, tag = "3")]
     pub first_at: u64,
 }
@@ -532,8 +524,7 @@ pub struct LetterRow {
     /// As [`CompletionRow::last_failure`].
     #[prost(message, optional, boxed, tag = "14")]
     pub last_failure: Option<Box<Failure>>,
-    /// Whether the flow failed after its cancellation, so it must not run again. Since
-    /// [`crate::level::RECEIVED_CANCELS`].
+    /// Whether the flow failed after its cancellation, so it must not run again. Since level 16.
     #[prost(bool, tag = "15")]
     pub was_cancelled: bool,
 }
@@ -600,21 +591,20 @@ pub struct ScheduleRow {
     /// The incarnation, which distinguishes schedules that reuse a name.
     #[prost(uint64, tag = "14")]
     pub incarnation: u64,
-    /// Log time of the first fault after the last successful run; otherwise 0. Since
-    /// [`crate::level::FIRST_FAILURE_TIMES`].
+    /// Log time of the first fault after the last successful run; otherwise 0. Since level 11.
     #[prost(uint64, tag = "15")]
     pub failing_since: u64,
     /// The times of the missed runs that wait for earlier runs, oldest first; at most
-    /// [`crate::limits::SCHEDULE_QUEUED_MAX`]. Since [`crate::level::QUEUED_RUNS`].
+    /// [`crate::limits::SCHEDULE_QUEUED_MAX`]. Since level 14.
     #[prost(uint64, repeated, tag = "16")]
     pub queued: Vec<u64>,
-    /// The offset from UTC with which a cron expression gave `due`, in seconds. Since [`crate::level::ZONE_OFFSETS`].
+    /// The offset from UTC with which a cron expression gave `due`, in seconds. Since level 14.
     #[prost(sint32, optional, tag = "17")]
     pub zone_offset: Option<i32>,
-    /// The end of a downtime whose times from `due` on are not queued yet. Since [`crate::level::QUEUED_RUNS`].
+    /// The end of a downtime whose times from `due` on are not queued yet. Since level 14.
     #[prost(uint64, optional, tag = "18")]
     pub missed_until: Option<u64>,
-    /// The latest runs in a row that ended as cancelled under `CancelOther`. Since [`crate::level::CANCELLED_RUNS`].
+    /// The latest runs in a row that ended as cancelled under `CancelOther`. Since level 14.
     #[prost(uint32, tag = "19")]
     pub cancelled: u32,
 }
@@ -663,7 +653,7 @@ impl JournalRow {
         Self { code: u32::from(message.code.0), payload: message.payload, appended_at: at.0, took_ms: 0 }
     }
 
-    /// Returns whether this input belongs to a flow that was accepted under [`crate::level::STEP_RANDOM`].
+    /// Returns whether this input belongs to a flow that was accepted at or above level 14.
     #[must_use]
     pub fn has_step_random(&self) -> bool {
         self.took_ms != 0
@@ -726,8 +716,7 @@ pub struct ObjectRow {
     /// The lane whose head holds the key; the normal one when the object is idle.
     #[prost(enumeration = "Priority", tag = "9")]
     pub holding: i32,
-    /// Absent if the object has no fields, or if they were written to [`super::States`] before
-    /// [`crate::level::INLINE_STATE`].
+    /// Absent if the object has no fields, or if they were written to [`super::States`] before level 8.
     #[prost(oneof = "FieldsPlace", tags = "10, 11")]
     pub fields: Option<FieldsPlace>,
     /// Whether the object has a row in [`super::CrowdedMailboxes`].
@@ -741,17 +730,17 @@ pub struct ObjectRow {
     /// yet.
     #[prost(uint64, tag = "13")]
     pub state_bytes: u64,
-    /// Since [`crate::level::COLLECTIONS`].
+    /// Since level 12.
     #[prost(message, repeated, tag = "14")]
     pub collections: Vec<CollectionRow>,
     /// Whether the object was deleted and has not changed since. The row goes once the mailbox is empty. Since
-    /// [`crate::level::ERASURE`].
+    /// level 13.
     #[prost(bool, tag = "15")]
     pub deleted: bool,
     /// Whether a prepared part has changes for the object. Reads wait, because its transaction may have committed.
     #[prost(bool, tag = "16")]
     pub holds_reads: bool,
-    /// Identifies the state until its removal, or is 0 while no result names it. Since [`crate::level::KEY_LIVES`].
+    /// Identifies the state until its removal, or is 0 while no result names it. Since level 14.
     #[prost(fixed64, tag = "21")]
     pub life: u64,
 }

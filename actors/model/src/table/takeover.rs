@@ -8,10 +8,10 @@ use crate::handover::LeaseRow;
 /// An attempt that is due or running.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ReadyRow {
-    /// The term of the leader that started it. 0 before [`crate::level::CHUNKED_TAKEOVER`].
+    /// The term of the leader that started it. 0 before level 13.
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// Present while the attempt is kept. Since [`crate::level::HANDOVERS`].
+    /// Present while the attempt is kept. Since level 15.
     #[prost(message, optional, boxed, tag = "2")]
     pub lease: Option<Box<LeaseRow>>,
 }
@@ -30,7 +30,7 @@ pub struct TakeoverRow {
     /// Whether the previous leader has announced its end, so only its draining attempts were running.
     #[prost(bool, tag = "5")]
     pub is_planned: bool,
-    /// Whether the current leader has announced its end. Since [`crate::level::HANDOVERS`].
+    /// Whether the current leader has announced its end. Since level 15.
     #[prost(bool, tag = "6")]
     pub is_leaving: bool,
 }

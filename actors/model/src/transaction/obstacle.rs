@@ -21,7 +21,7 @@ pub enum Obstacle {
     IndexBuild,
     /// The release of a unique value was in flight, and has arrived now.
     Release,
-    /// A [hold](crate::hold) covers the code of a later part. Since [`crate::level::HELD_PARTS`].
+    /// A [hold](crate::hold) covers the code of a later part. Since level 15.
     HeldCode,
 }
 

@@ -4,7 +4,6 @@
 use abide_model::command::{Holder, Invoke, OutboxBody, Sink, Target};
 use abide_model::error::DEADLOCK;
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::limits;
 use abide_model::protocol::{
     Call, Code, Failure, Notification, NotificationId, NotificationResult, OneWayCall, RawMessage,
@@ -12,6 +11,7 @@ use abide_model::protocol::{
 use bytes::Bytes;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation};
+use crate::history;
 use crate::rule::{accept, call_cycle, notify, route};
 use crate::txn::Txn;
 
@@ -96,7 +96,7 @@ fn deadlock(txn: &Txn<'_>, caller: InvocationId, chain: &[Holder], callee: &Invo
     let failure_for = |target: &Target| {
         let holders = &chain[call_cycle::holder_of_key(chain, target)?..];
         // An earlier caller may have ended, so the partition of its key decides.
-        let is_earlier = txn.has_level(level::LATE_CALLS_BACK) && holders[0].invocation != caller.to_bytes()[..];
+        let is_earlier = txn.has_level(history::LATE_CALLS_BACK) && holders[0].invocation != caller.to_bytes()[..];
         (!is_earlier).then(|| call_cycle::failure(holders, target))
     };
     failure_for(target).or_else(|| target.later_parts().iter().find_map(|part| failure_for(&part.target())))

@@ -2,13 +2,13 @@
 
 use abide_model::command::{Attach, Control, OutboxBody, Signal, Sink, Verb};
 use abide_model::id::{AwakeableId, InvocationId};
-use abide_model::level;
 use abide_model::protocol::{
     AwakeableResult, Code, CompleteAwakeable, InvocationTarget, RawMessage, SendSignal, SignalResult,
 };
 use bytes::Bytes;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation};
+use crate::history;
 use crate::rule::route;
 use crate::txn::Txn;
 
@@ -21,13 +21,13 @@ pub(super) fn send_signal(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw
         return Ok(Err(Violation::new("a SendSignal names no invocation")));
     };
     attempt.append(txn, raw);
-    if signal.is_propagated && txn.has_level(level::JOINED_CALLS) {
+    if signal.is_propagated && txn.has_level(history::JOINED_CALLS) {
         let creator = Some(attempt.id.to_bytes().to_vec());
         route::send(txn, OutboxBody::Control(Control { creator, ..Control::new(target, Verb::Cancel) }))?;
         return Ok(Ok(AppendStep::Continue));
     }
     let target = Bytes::copy_from_slice(&target.to_bytes());
-    let awakeable_token = txn.has_level(level::AWAKEABLE_TOKENS).then(Bytes::new);
+    let awakeable_token = txn.has_level(history::AWAKEABLE_TOKENS).then(Bytes::new);
     let signal = Signal { target, signal: signal.signal_id, result: signal.result, awakeable_token };
     route::send(txn, OutboxBody::Signal(signal))?;
     Ok(Ok(AppendStep::Continue))
@@ -39,8 +39,10 @@ pub(super) fn complete_awakeable(txn: &mut Txn<'_>, attempt: &mut AppendingAttem
         .ok()
         .and_then(|completion| completion.awakeable_id.parse::<AwakeableId>().ok().map(|id| (completion, id)))
         // Older builds cannot parse padding or tokens, and all replicas must agree.
-        .filter(|(completion, _)| !completion.awakeable_id.ends_with('=') || txn.has_level(level::PADDED_AWAKEABLE_IDS))
-        .filter(|(_, id)| id.token.is_none() || txn.has_level(level::AWAKEABLE_TOKENS));
+        .filter(|(completion, _)| {
+            !completion.awakeable_id.ends_with('=') || txn.has_level(history::PADDED_AWAKEABLE_IDS)
+        })
+        .filter(|(_, id)| id.token.is_none() || txn.has_level(history::AWAKEABLE_TOKENS));
     let Some((completion, id)) = target else {
         return Ok(Err(Violation::new("a CompleteAwakeable names no awakeable")));
     };
@@ -50,7 +52,7 @@ pub(super) fn complete_awakeable(txn: &mut Txn<'_>, attempt: &mut AppendingAttem
         AwakeableResult::Failure(failure) => SignalResult::Failure(failure),
     });
     let token = if id.token.is_some() { id.token_bytes() } else { completion.awakeable_token };
-    let awakeable_token = txn.has_level(level::AWAKEABLE_TOKENS).then_some(token);
+    let awakeable_token = txn.has_level(history::AWAKEABLE_TOKENS).then_some(token);
     route::send(txn, OutboxBody::Signal(Signal { awakeable_token, ..Signal::completing(id, result) }))?;
     Ok(Ok(AppendStep::Continue))
 }

@@ -2,12 +2,12 @@
 
 use abide_model::command::Outcome;
 use abide_model::error::TOO_LARGE;
-use abide_model::level;
 use abide_model::limits::PERMITS_PER_INVOCATION_MAX;
 use abide_model::permit::{AcquireChange, PermitClaim, PermitRequest, StepRefusal, StepRelease};
 use abide_model::protocol::{Code, Failure, RawMessage};
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation, finish};
+use crate::history;
 use crate::rule::complete::EndCause;
 use crate::rule::{limit, permit};
 use crate::txn::Txn;
@@ -17,7 +17,7 @@ pub(super) fn request(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: Ra
         return Ok(Err(Violation::new(format!("a {} does not decode", raw.code))));
     };
     let for_step = raw.code == Code::STEP_PERMIT;
-    if for_step && txn.has_level(level::LIMIT_CHANGES) {
+    if for_step && txn.has_level(history::LIMIT_CHANGES) {
         permit::follow_step(txn, attempt.id, &mut attempt.row, &request);
     }
     // An attempt repeats the requests of the suspended attempt before it.
@@ -41,7 +41,7 @@ pub(super) fn request(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: Ra
         Failure::coded(413, TOO_LARGE, text)
     });
     let refusal = limit::fault(txn, &request.limit).or(too_many);
-    if let Some(failure) = refusal.clone().filter(|_| !txn.has_level(level::LIMIT_CHANGES)) {
+    if let Some(failure) = refusal.clone().filter(|_| !txn.has_level(history::LIMIT_CHANGES)) {
         finish(txn, attempt, Outcome::failure(failure), EndCause::Flow)?;
         return Ok(Ok(AppendStep::Over));
     }
@@ -63,13 +63,13 @@ pub(super) fn release(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: &R
     let Ok(StepRelease { completion, rates_only, is_unused }) = raw.decode() else {
         return Ok(Err(Violation::new(format!("a {} does not decode", raw.code))));
     };
-    if is_unused && txn.has_level(level::PERMIT_RECOVERY) {
+    if is_unused && txn.has_level(history::PERMIT_RECOVERY) {
         permit::withdraw_step(txn, attempt.id, &mut attempt.row, completion);
     }
     permit::release_steps(txn, attempt.id, &mut attempt.row, |claim| {
         claim.request.completion == completion && (!rates_only || claim.request.limit.is_rate())
     });
-    if txn.has_level(level::LIMIT_CHANGES)
+    if txn.has_level(history::LIMIT_CHANGES)
         && let Ok(change) = raw.decode::<AcquireChange>()
     {
         permit::follow_acquire(txn, attempt.id, &mut attempt.row, change);

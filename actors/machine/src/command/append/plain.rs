@@ -2,7 +2,6 @@
 
 use abide_model::effect::Effect;
 use abide_model::id::Millis;
-use abide_model::level;
 use abide_model::protocol::{
     Code, Notification, NotificationId, NotificationResult, ProposeRunCompletion, RawMessage, RunResult, Sleep, Value,
     Void,
@@ -11,6 +10,7 @@ use abide_model::table::{JournalRow, Journals, TimerKey, Timers};
 use abide_model::view::ReadError;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation};
+use crate::history;
 use crate::rule::sleeps::slept;
 use crate::rule::{notify, retries, start};
 use crate::txn::Txn;
@@ -35,7 +35,7 @@ pub(super) fn run_completion(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, 
     };
     let notification =
         Notification { id: Some(NotificationId::Completion(proposal.result_completion_id)), result: Some(result) };
-    let took_ms = if txn.has_level(level::STEP_DURATIONS) { proposal.took_ms } else { 0 };
+    let took_ms = if txn.has_level(history::STEP_DURATIONS) { proposal.took_ms } else { 0 };
     let entry = JournalRow { took_ms, ..JournalRow::new(RawMessage::new(Code::RUN_DONE, &notification), txn.now()) };
     let index = notify::append_entry(txn, attempt.id, &mut attempt.row, &entry);
     if proposal.notify {

@@ -3,7 +3,6 @@
 use abide_model::collection::CollectionId;
 use abide_model::command::{FieldChange, FlowMessage, Outcome, OutcomeKind, StateEdit};
 use abide_model::error::{CANCELLED, TOO_LARGE};
-use abide_model::level;
 use abide_model::limits::{JOURNAL_ENTRIES_MAX, JOURNAL_ENTRIES_TO_END};
 use abide_model::protocol::{Code, Failure, SetState, StateKeyCommand};
 use abide_model::quota::{JOURNAL_BYTES, JOURNAL_ENTRY_OVERHEAD_BYTES};
@@ -11,6 +10,7 @@ use abide_model::table::{InvocationRow, Objects};
 use abide_model::view::ReadError;
 
 use super::AppendingAttempt;
+use crate::history;
 use crate::rule::{accept, state_size};
 use crate::txn::Txn;
 
@@ -18,7 +18,7 @@ use crate::txn::Txn;
 /// object half changed. A flow that is already cancelled, or whose limit is fixed, must still end.
 pub(super) fn pauses(txn: &Txn<'_>, attempt: &AppendingAttempt) -> bool {
     let can_continue = !attempt.row.full && attempt.row.journal_bytes != 0;
-    txn.has_level(level::PAUSES_AT_LIMITS)
+    txn.has_level(history::PAUSES_AT_LIMITS)
         && attempt.exclusive
         && accept::runs_on_deployment(&attempt.row)
         && can_continue
@@ -104,7 +104,7 @@ pub(super) fn state_excess(
     }
     let mut edit = as_edit(messages);
     let failure = state_size::excess(txn, object, &row, &edit.changes, edit.replace)?;
-    let has_free_references = txn.has_level(level::FREE_REFERENCES)
+    let has_free_references = txn.has_level(history::FREE_REFERENCES)
         && !accept::runs_on_deployment(&attempt.row)
         && messages.iter().any(|message| message.code() == Code::WRITE_ENTRIES);
     if failure.is_none() || !has_free_references {

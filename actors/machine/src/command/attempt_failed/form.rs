@@ -13,7 +13,6 @@ use abide_model::command::{Access, Form, HandlerForm, Outcome, Target};
 use abide_model::effect::Effect;
 use abide_model::error::DEADLOCK;
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::protocol::{Code, Failure, Input, Notification, RawMessage};
 use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{InvocationRow, Journals, Ready};
@@ -21,6 +20,7 @@ use abide_model::view::ReadError;
 use abide_model::wording::DEADLOCK_INTRODUCTION;
 use bytes::Bytes;
 
+use crate::history;
 use crate::rule::complete::{self, EndCause, Record};
 use crate::rule::{call_cycle, mailbox, signal, start};
 use crate::txn::Txn;
@@ -29,7 +29,7 @@ use crate::txn::Txn;
 pub(super) fn has_no_command(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
     for index in 1..row.journal_len {
         let is_signal = txn.get::<Journals>(&(id, index))?.is_some_and(|entry| entry.code() == Code::SIGNAL);
-        if !is_signal || !txn.has_level(level::EARLY_SIGNALS) {
+        if !is_signal || !txn.has_level(history::EARLY_SIGNALS) {
             return Ok(false);
         }
     }
@@ -72,7 +72,7 @@ pub(super) fn change(
     let target = Target { access: new.access().into(), form: new.form().into(), ..old };
     let wanted = target.exclusive_object();
     if let Some(place) = call_cycle::holder_of_key(&row.chain, &target).filter(|_| held.is_none()) {
-        if !txn.has_level(level::LATE_CALLS_BACK) || call_cycle::is_unfinished(txn, &row.chain[place])? {
+        if !txn.has_level(history::LATE_CALLS_BACK) || call_cycle::is_unfinished(txn, &row.chain[place])? {
             let text = format!("{DEADLOCK_INTRODUCTION}{target} has become exclusive, and its caller holds the key");
             let outcome = Outcome::failure(Failure::coded(508, DEADLOCK, text));
             return complete::complete(txn, id, &row, outcome, EndCause::Exhaustion, Record::Retained);
@@ -117,7 +117,7 @@ fn add_token(txn: &mut Txn<'_>, id: InvocationId, token: &Bytes) -> Result<u64, 
     let input = entry.message().decode::<Input>()?;
     if input.awakeable_token.is_empty() && !token.is_empty() {
         entry.payload = RawMessage::new(Code::INPUT, &Input { awakeable_token: token.clone(), ..input }).payload;
-        if txn.has_level(abide_model::level::STEP_RANDOM) {
+        if txn.has_level(crate::history::STEP_RANDOM) {
             entry.set_step_random();
         }
         txn.put::<Journals>(&(id, 0), &entry);
@@ -127,10 +127,10 @@ fn add_token(txn: &mut Txn<'_>, id: InvocationId, token: &Bytes) -> Result<u64, 
 
 #[cfg(test)]
 mod tests {
-    use abide_model::codec;
     use abide_model::command::{AttemptFailed, Body, Next, Verb};
 
     use super::*;
+    use crate::testing::{LEVEL_8, LEVEL_9, LEVEL_13, LEVEL_14};
     use crate::testing::{World, call, failed, flow_on, id, invoke, invoked, order, reader, run, turn_on, watcher};
 
     const TOKEN: Bytes = Bytes::from_static(&[7; 16]);
@@ -156,7 +156,7 @@ mod tests {
         for (old, new) in
             forms.iter().flat_map(|old| forms.iter().map(move |new| (old, new))).filter(|(old, new)| old != new)
         {
-            let mut world = world(codec::LEVEL_9, old.clone());
+            let mut world = world(LEVEL_9, old.clone());
             world.apply(invoked(invoke(2, flow_on("k"))));
             report(&mut world, id(1), new);
             let target = world.row(id(1)).target.unwrap();
@@ -174,9 +174,9 @@ mod tests {
 
     #[test]
     fn form_stays_with_a_journal_or_before_level_9() {
-        let mut journaled = world(codec::LEVEL_9, flow_on("k"));
+        let mut journaled = world(LEVEL_9, flow_on("k"));
         journaled.append(id(1), vec![run(1)]);
-        for mut world in [journaled, world(codec::LEVEL_8, flow_on("k"))] {
+        for mut world in [journaled, world(LEVEL_8, flow_on("k"))] {
             report(&mut world, id(1), &turn_on("k"));
             assert_eq!((world.status(id(1)), world.row(id(1)).target), ("backing-off", Some(flow_on("k"))));
         }
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn callee_that_now_needs_its_callers_key_fails() {
-        let mut world = world(codec::LEVEL_9, flow_on("k"));
+        let mut world = world(LEVEL_9, flow_on("k"));
         world.append(id(1), vec![call(invoke(2, reader()), 1)]);
         report(&mut world, id(2), &turn_on("k"));
         assert!(format!("{:?}", world.last_notification(id(1))).contains("would wait for itself"));
@@ -194,12 +194,12 @@ mod tests {
     fn callee_that_now_needs_the_key_of_an_ended_caller_runs_from_level_14() {
         use crate::testing::{end, output};
 
-        for (level, status) in [(codec::LEVEL_13, "unknown"), (codec::LEVEL_14, "running")] {
+        for (level, status) in [(LEVEL_13, "unknown"), (LEVEL_14, "running")] {
             let mut world = world(level, flow_on("k"));
             world.append(id(1), vec![call(invoke(2, reader()), 1), output("timed out"), end()]);
             report(&mut world, id(2), &flow_on("k"));
             assert_eq!(world.status(id(2)), status);
-            assert!(level == codec::LEVEL_13 || world.row(id(2)).chain.is_empty());
+            assert!(level == LEVEL_13 || world.row(id(2)).chain.is_empty());
         }
     }
 

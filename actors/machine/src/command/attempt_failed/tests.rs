@@ -1,4 +1,3 @@
-use abide_model::codec::{LEVEL_10, LEVEL_11, LEVEL_12, LEVEL_13};
 use abide_model::command::{AttemptFailed, Body, Invoke, Next, Target, Verb};
 use abide_model::effect::Effect;
 use abide_model::id::InvocationId;

@@ -1,6 +1,5 @@
 //! The cases of [`crate::rule::control`] and of [`crate::rule::mailbox`].
 
-use abide_model::codec::{LEVEL_13, LEVEL_14};
 use abide_model::command::{Body, Command, Control, Form, Invoke, Next, OutboxBody, Signal, Sink, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::protocol::{Code, NotificationResult};

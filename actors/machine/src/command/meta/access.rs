@@ -14,16 +14,16 @@ use abide_model::access::{
 };
 use abide_model::effect::Answer;
 use abide_model::id::{Millis, NodeId};
-use abide_model::level;
 use abide_model::table::{AccessPolicy, AccessTokens};
 use abide_model::view::ReadError;
 
 use super::{audit, newer};
+use crate::history;
 use crate::rule::refusal;
 use crate::txn::Txn;
 
 pub(super) fn carry_out(txn: &mut Txn<'_>, command: AccessCommand) -> Result<Answer, ReadError> {
-    if !txn.has_level(level::ACCESS_TOKENS) {
+    if !txn.has_level(history::ACCESS_TOKENS) {
         return Ok(refusal::build_too_old("tokens can be used once all nodes are upgraded"));
     }
     let mut policy = txn.get::<AccessPolicy>(&())?.unwrap_or_default();
@@ -40,22 +40,22 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, command: AccessCommand) -> Result<Ans
         },
         AccessAction::Used(uses) => note_uses(txn, uses).map(|()| false)?,
         AccessAction::Audit(batch) => audit::append(txn, &batch).map(|()| false)?,
-        AccessAction::Redact(_) if !txn.has_level(level::AUDIT_REDACTION) => {
+        AccessAction::Redact(_) if !txn.has_level(history::AUDIT_REDACTION) => {
             return Ok(refusal::build_too_old("audit entries can be redacted once all nodes are upgraded"));
         }
         AccessAction::Redact(redactions) => audit::redact(txn, redactions).map(|()| false)?,
-        AccessAction::EndSession(_) if !txn.has_level(level::SIGN_OUTS) => {
+        AccessAction::EndSession(_) if !txn.has_level(history::SIGN_OUTS) => {
             return Ok(refusal::build_too_old("a sign-out reaches other nodes once all nodes are upgraded"));
         }
         AccessAction::EndSession(session) => match end_session(&mut policy, &session, txn.now()) {
             Ok(changed) => changed,
-            Err(_) if txn.has_level(level::SIGN_OUT_EVICTION) => {
+            Err(_) if txn.has_level(history::SIGN_OUT_EVICTION) => {
                 evict_user(&mut policy);
                 end_session(&mut policy, &session, txn.now()).is_ok()
             }
             Err(refusal) => return Ok(refusal),
         },
-        AccessAction::RotateKey(_) if !txn.has_level(level::SESSION_KEY_ROTATION) => {
+        AccessAction::RotateKey(_) if !txn.has_level(history::SESSION_KEY_ROTATION) => {
             return Ok(refusal::build_too_old("the session key can be rotated once all nodes are upgraded"));
         }
         AccessAction::RotateKey(rotation) => rotate_key(&mut policy, rotation),
@@ -82,7 +82,7 @@ fn install(txn: &mut Txn<'_>, policy: &mut AccessRow, command: InstallToken) -> 
     policy.installed.insert(node, row.hash);
     if policy.session_key.is_empty() {
         policy.session_key = session_key;
-        if txn.has_level(level::SESSION_KEY_ROTATION) {
+        if txn.has_level(history::SESSION_KEY_ROTATION) {
             policy.key_generation += 1;
         }
     }
@@ -182,6 +182,7 @@ pub(super) mod tests {
     use super::*;
     use crate::command::meta::builders::*;
     use crate::testing::World;
+    use crate::testing::{LEVEL_10, LEVEL_12, LEVEL_13};
 
     pub(crate) fn access(action: AccessAction) -> MetaAction {
         MetaAction::Access(AccessCommand { action: Some(action) })
@@ -240,11 +241,11 @@ pub(super) mod tests {
     fn key_rotation_below_its_level_or_repeated_late_changes_nothing() {
         let rotate = |replaces, key| access(AccessAction::RotateKey(SessionKeyRotation { replaces, key: vec![key] }));
         let mut world = cluster(1);
-        world.machine.set_version(abide_model::codec::LEVEL_13);
+        world.machine.set_version(LEVEL_13);
         submit(&mut world, install(1, 1));
         assert_eq!(code(unchanged(&mut world, rotate(0, 2))), 481);
 
-        world.machine.set_version(level::SESSION_KEY_ROTATION);
+        world.machine.set_version(history::SESSION_KEY_ROTATION);
         submit(&mut world, rotate(0, 2));
         submit(&mut world, rotate(1, 3));
         assert_eq!(unchanged(&mut world, rotate(0, 2)), Answer::Done);
@@ -265,7 +266,7 @@ pub(super) mod tests {
         assert!(policy.has_ended(&session(1)) && !policy.has_ended(&session(0)));
 
         let mut world = cluster(1);
-        world.machine.set_version(abide_model::codec::LEVEL_12);
+        world.machine.set_version(LEVEL_12);
         assert_eq!(code(unchanged(&mut world, sign_out())), 481);
     }
 
@@ -311,13 +312,13 @@ pub(super) mod tests {
         let sign_out = |user| access(AccessAction::EndSession(of_user(user)));
         let last = SIGNED_OUT_USERS_MAX as u64 + 1;
         let mut world = cluster(1);
-        world.machine.set_version(abide_model::codec::LEVEL_13);
+        world.machine.set_version(LEVEL_13);
         for user in 1..last {
             submit(&mut world, sign_out(user));
         }
         assert_eq!(code(unchanged(&mut world, sign_out(last))), 419);
 
-        world.machine.set_version(level::SIGN_OUT_EVICTION);
+        world.machine.set_version(history::SIGN_OUT_EVICTION);
         submit(&mut world, sign_out(last));
         let policy = world.rows.row::<AccessPolicy>(&()).unwrap();
         assert_eq!(policy.sign_outs.len(), SIGNED_OUT_USERS_MAX);
@@ -328,7 +329,7 @@ pub(super) mod tests {
     #[test]
     fn token_order_below_level_11_is_refused() {
         let mut world = cluster(1);
-        world.machine.set_version(abide_model::codec::LEVEL_10);
+        world.machine.set_version(LEVEL_10);
         assert_eq!(code(unchanged(&mut world, create("ci", 1))), 481);
     }
 }

@@ -5,10 +5,10 @@ use abide_model::access::{
     AuditRow,
 };
 use abide_model::effect::{Effect, RuleWarning};
-use abide_model::level;
 use abide_model::table::{AuditBounds, AuditEntries};
 use abide_model::view::ReadError;
 
+use crate::history;
 use crate::txn::Txn;
 
 /// Entries that one batch may drop from a class. It exceeds the size of a batch, so the log never outgrows its
@@ -48,7 +48,7 @@ pub(super) fn append(txn: &mut Txn<'_>, batch: &AuditBatch) -> Result<(), ReadEr
 
 /// Appends an entry, completes the one from the start of its change, or adds repeats to their entry.
 fn store(txn: &mut Txn<'_>, bounds: &mut AuditBoundsRow, entry: &AuditRow) -> Result<(), ReadError> {
-    if let Some(request) = entry.request.filter(|_| txn.has_level(level::EARLY_AUDIT)) {
+    if let Some(request) = entry.request.filter(|_| txn.has_level(history::EARLY_AUDIT)) {
         // An erasure may have redacted the stored texts meanwhile.
         if let Some(number) = bounds.unfinished.remove(&request)
             && let Some(mut row) = txn.get::<AuditEntries>(&(entry.class(), number))?

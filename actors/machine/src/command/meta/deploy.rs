@@ -13,11 +13,11 @@
 
 use abide_model::command::{Deploy, Undeploy};
 use abide_model::effect::Answer;
-use abide_model::level;
 use abide_model::limits;
 use abide_model::table::{Cluster, DeploymentRow, Deployments};
 use abide_model::view::{ReadError, View as _};
 
+use crate::history;
 use crate::rule::refusal;
 use crate::txn::Txn;
 
@@ -49,7 +49,7 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, command: Deploy) -> Result<Answer, Re
         )));
     }
     let created_at = before.map_or(txn.now().0, |(_, before)| before.created_at);
-    let row = match command.after.filter(|_| txn.has_level(level::DEPLOYMENTS)) {
+    let row = match command.after.filter(|_| txn.has_level(history::DEPLOYMENTS)) {
         None => {
             let revision = known.iter().map(|(_, known)| known.revision).max().unwrap_or(0) + 1;
             DeploymentRow { revision, created_at, changes: 0, ..row }
@@ -68,7 +68,8 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, command: Deploy) -> Result<Answer, Re
 
 /// The cluster's level decides instead of the entry's, because nodes rely on the count as soon as they see that level.
 fn count_change(txn: &mut Txn<'_>) -> Result<Answer, ReadError> {
-    if let Some(mut cluster) = txn.get::<Cluster>(&())?.filter(|it| it.features >= u32::from(level::COUNTED_DEPLOYS)) {
+    if let Some(mut cluster) = txn.get::<Cluster>(&())?.filter(|it| it.features >= u32::from(history::COUNTED_DEPLOYS))
+    {
         cluster.deploys += 1;
         txn.put::<Cluster>(&(), &cluster);
     }
@@ -90,11 +91,11 @@ pub(super) fn undo(txn: &mut Txn<'_>, command: &Undeploy) -> Result<Answer, Read
 
 #[cfg(test)]
 mod tests {
-    use abide_model::codec;
     use abide_model::command::MetaAction;
 
     use super::*;
     use crate::command::meta::builders::*;
+    use crate::testing::{LEVEL_8, LEVEL_13, LEVEL_14};
 
     fn deploy(id: &str, uri: &str) -> MetaAction {
         let row = DeploymentRow { uri: uri.into(), manifest: "{}".into(), ..DeploymentRow::default() };
@@ -127,7 +128,7 @@ mod tests {
     #[test]
     fn large_manifest_and_257th_deployment_need_level_14() {
         let mut world = cluster(2);
-        world.machine.set_version(codec::LEVEL_13);
+        world.machine.set_version(LEVEL_13);
         for number in 0..256 {
             assert_eq!(submit(&mut world, deploy(&format!("dp_{number}"), &format!("http://{number}"))), Answer::Done);
         }
@@ -136,14 +137,14 @@ mod tests {
         let large = MetaAction::Deploy(Deploy { id: "dp_0".into(), row: Some(row), after: None });
         let commands = [large, deploy("dp_a", "http://a")];
         assert_eq!(commands.clone().map(|command| code(unchanged(&mut world, command))), [400, 419]);
-        world.machine.set_version(codec::LEVEL_14);
+        world.machine.set_version(LEVEL_14);
         assert_eq!(commands.map(|command| submit(&mut world, command)), [Answer::Done, Answer::Done]);
     }
 
     #[test]
     fn update_keeps_revision() {
         let mut world = cluster(2);
-        world.machine.set_version(codec::LEVEL_8);
+        world.machine.set_version(LEVEL_8);
         for command in [deploy("dp_a", "http://a"), deploy("dp_b", "http://b"), change("dp_a", "http://c", 0)] {
             assert_eq!(submit(&mut world, command), Answer::Done);
         }

@@ -32,6 +32,7 @@ fn count(txn: &Txn<'_>) -> Result<usize, ReadError> {
 mod tests {
     use super::*;
     use crate::command::meta::builders::*;
+    use crate::testing::LEVEL_10;
 
     #[test]
     fn quota_in_older_entry_or_malformed_is_refused() {
@@ -39,7 +40,7 @@ mod tests {
         for (name, value) in [("quota/token/ci", "0 0"), ("quota/token/ci", "5"), ("quota/node/n1", "5 0")] {
             assert_eq!(code(unchanged(&mut world, set(name, Some(value)))), 400, "{name} {value}");
         }
-        world.machine.set_version(abide_model::codec::LEVEL_10);
+        world.machine.set_version(LEVEL_10);
         assert_eq!(code(unchanged(&mut world, set("quota/token/ci", Some("5 0")))), 400);
     }
 

@@ -9,17 +9,17 @@
 
 use abide_model::command::SetSetting;
 use abide_model::effect::Answer;
-use abide_model::level;
 use abide_model::quota;
 use abide_model::setting::{IMPORTED_IDS, PARTITION_BUILDS, SETTINGS, SNAPSHOT_RETENTION, SNAPSHOT_WINDOW, Setting};
 use abide_model::table::{SettingRow, Settings};
 use abide_model::view::ReadError;
 
+use crate::history;
 use crate::rule::refusal;
 use crate::txn::Txn;
 
 pub(super) fn carry_out(txn: &mut Txn<'_>, command: SetSetting) -> Result<Answer, ReadError> {
-    if txn.has_level(level::NAMED_QUOTAS) && quota::QuotaSubject::of_setting(&command.name).is_some() {
+    if txn.has_level(history::NAMED_QUOTAS) && quota::QuotaSubject::of_setting(&command.name).is_some() {
         return super::quota::carry_out(txn, command);
     }
     let Some(setting) = Setting::named(&command.name) else {
@@ -28,10 +28,10 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, command: SetSetting) -> Result<Answer
         return Ok(refusal::invalid(format!("there is no setting `{shown}`, only {}", names.join(", "))));
     };
     let is_too_new = (!txn.has_quotas() && quota::SETTINGS.contains(setting))
-        || (!txn.has_level(level::SNAPSHOT_RETENTION) && *setting == SNAPSHOT_RETENTION)
-        || (!txn.has_level(level::CONTINUOUS_BACKUP) && *setting == SNAPSHOT_WINDOW)
-        || (!txn.has_level(level::IMPORTS) && *setting == IMPORTED_IDS)
-        || (!txn.has_level(level::ACTIVE_BUILDS) && *setting == PARTITION_BUILDS);
+        || (!txn.has_level(history::SNAPSHOT_RETENTION) && *setting == SNAPSHOT_RETENTION)
+        || (!txn.has_level(history::CONTINUOUS_BACKUP) && *setting == SNAPSHOT_WINDOW)
+        || (!txn.has_level(history::IMPORTS) && *setting == IMPORTED_IDS)
+        || (!txn.has_level(history::ACTIVE_BUILDS) && *setting == PARTITION_BUILDS);
     if is_too_new {
         let text = format!("`{}` can be set once all nodes are upgraded, and none holds the level", setting.name);
         return Ok(refusal::invalid(text));
@@ -56,12 +56,13 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, command: SetSetting) -> Result<Answer
 mod tests {
     use super::*;
     use crate::command::meta::builders::*;
+    use crate::testing::{LEVEL_8, LEVEL_13};
 
     #[test]
     fn quota_in_older_entry_is_refused() {
         let mut world = cluster(2);
         assert_eq!(submit(&mut world, set("mailbox_max", Some("50"))), Answer::Done);
-        world.machine.set_version(abide_model::codec::LEVEL_8);
+        world.machine.set_version(LEVEL_8);
         assert_eq!(code(unchanged(&mut world, set("mailbox_max", Some("60")))), 400);
     }
 
@@ -69,7 +70,7 @@ mod tests {
     fn retention_in_older_entry_is_refused() {
         let mut world = cluster(2);
         assert_eq!(submit(&mut world, set("snapshot_retention", Some("900000"))), Answer::Done);
-        world.machine.set_version(abide_model::codec::LEVEL_13);
+        world.machine.set_version(LEVEL_13);
         assert_eq!(code(unchanged(&mut world, set("snapshot_retention", None))), 400);
     }
 

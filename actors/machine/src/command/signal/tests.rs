@@ -1,6 +1,5 @@
 //! The cases of [`crate::rule::signal`].
 
-use abide_model::codec::LEVEL_12;
 use abide_model::command::{Body, Form, Invoke, Signal};
 use abide_model::effect::{Answer, Effect};
 use abide_model::protocol::{

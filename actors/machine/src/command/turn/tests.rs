@@ -1,4 +1,3 @@
-use abide_model::codec::{LEVEL_14, LEVEL_15};
 use abide_model::command::{Append, Body, FieldChange, Invoke, Next, Sink, Turn, Verb};
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;

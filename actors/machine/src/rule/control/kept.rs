@@ -1,4 +1,4 @@
-//! Guards a restart against the journal entries that it has kept. Since [`level::RESTART_ORIGINS`].
+//! Guards a restart against the journal entries that it has kept. Since [`history::RESTART_ORIGINS`].
 //!
 //! A replay trusts the state in its journal, and later writes derive from it. A restart therefore may continue only
 //! while that state is current.
@@ -18,7 +18,6 @@ use abide_model::collection::CollectionId;
 use abide_model::command::Target;
 use abide_model::error::{CONFLICT, JOURNAL_MISMATCH};
 use abide_model::id::{AwakeableId, InvocationId, ObjectId};
-use abide_model::level;
 use abide_model::protocol::{
     Code, EagerStateResult, Failure, GetEagerState, GetEagerStateKeys, Input, Notification, NotificationResult,
     RawMessage, SetState, StateKeyCommand,
@@ -29,6 +28,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 use prost::Message as _;
 
+use crate::history;
 use crate::rule::{accept, state};
 use crate::txn::Txn;
 
@@ -39,7 +39,7 @@ pub(super) fn note_origin(
     input: &mut JournalRow,
     copied: u32,
 ) -> Result<(), ReadError> {
-    if txn.has_level(level::RESTART_ORIGINS) && accept::can_listen(row) {
+    if txn.has_level(history::RESTART_ORIGINS) && accept::can_listen(row) {
         let mut origin = RestartOrigin { repeats: row.restarted_from.clone(), copied, begun_by: Bytes::new() };
         if copied > 1 {
             let earlier = RestartOrigin::of_input(&input.payload).begun_by;
@@ -55,7 +55,7 @@ pub(super) fn note_origin(
 
 /// Returns the refusal of a restart of `target` whose journal would begin with `entries`, if their state is outdated.
 pub(super) fn refusal(txn: &Txn<'_>, target: &Target, entries: &[JournalRow]) -> Result<Option<Failure>, ReadError> {
-    let Some(object) = target.exclusive_object().filter(|_| txn.has_level(level::RESTART_ORIGINS)) else {
+    let Some(object) = target.exclusive_object().filter(|_| txn.has_level(history::RESTART_ORIGINS)) else {
         return Ok(None);
     };
     let mut known = KnownState::default();
@@ -72,7 +72,7 @@ pub(crate) fn failure_at_key(
     row: &InvocationRow,
     object: &ObjectId,
 ) -> Result<Option<Failure>, ReadError> {
-    if row.restarted_from.is_empty() || !txn.has_level(level::RESTART_ORIGINS) {
+    if row.restarted_from.is_empty() || !txn.has_level(history::RESTART_ORIGINS) {
         return Ok(None);
     }
     let mut known = KnownState::default();
@@ -175,7 +175,7 @@ impl KnownState {
         match message.code {
             Code::SET_STATE => {
                 let Ok(SetState { key, value, name: entry_name }) = message.decode() else { return };
-                if entry_name != DEFAULT_ENTRY || !txn.has_level(level::STATE_READERS) {
+                if entry_name != DEFAULT_ENTRY || !txn.has_level(history::STATE_READERS) {
                     self.set(index, name(&key), Some(value.unwrap_or_default().content));
                 }
             }

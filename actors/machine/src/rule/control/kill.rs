@@ -4,13 +4,13 @@
 use abide_model::command::{Control, OutboxBody, Outcome, Verb};
 use abide_model::effect::Answer;
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::protocol::{Code, Failure, Notification, NotificationResult};
 use abide_model::table::{InvocationRow, Journals};
 use abide_model::view::ReadError;
 use abide_model::wording::KILLED_MESSAGE;
 
 use super::has_started;
+use crate::history;
 use crate::rule::complete::{self, EndCause, Record};
 use crate::rule::{accept, import_source, prepared, route};
 use crate::txn::Txn;
@@ -27,7 +27,7 @@ pub(super) fn kill(txn: &mut Txn<'_>, id: InvocationId, row: InvocationRow) -> R
     }
     txn.killed_entries += row.journal_len as usize;
     // Restate also kills the invocations that a handler only joined, and deployments expect its behaviour.
-    let spares_joined = txn.has_level(level::JOINED_CALLS) && !accept::runs_on_deployment(&row);
+    let spares_joined = txn.has_level(history::JOINED_CALLS) && !accept::runs_on_deployment(&row);
     for child in children(txn, id, &row)? {
         let creator = spares_joined.then(|| id.to_bytes().to_vec());
         route::send(txn, OutboxBody::Control(Control { creator, ..Control::new(child, Verb::Kill) }))?;

@@ -3,13 +3,13 @@
 use abide_model::command::{Access, Body, FlowMessage, Invoke, LetterCommand, Next, Outcome, Sink, Target, Turn, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX, MAILBOX_MAX, NUMBERS_SKIPPED_MIN};
 use abide_model::protocol::{Code, Failure, Header, Output, OutputResult, ProposeRunCompletion, RunResult};
 use abide_model::restart::RestartOrigin;
 use abide_model::table::{Invocations, LetterBounds, LetterBoundsRow, LetterRow, Letters, ObjectRow, Objects, Table};
 use bytes::Bytes;
 
+use crate::history;
 use crate::testing::*;
 
 fn one_way_to(n: u128, target: Target) -> Invoke {
@@ -217,7 +217,7 @@ fn undo_that_exhausts_its_attempts_leaves_a_letter_without_a_redrive() {
 fn cancelled_flow_below_the_level_is_judged_by_its_code() {
     for (code, letter_count) in [(409, 0), (500, 1)] {
         let mut world = cancelled_after(vec![run(1)]);
-        world.machine.set_version(level::RECEIVED_CANCELS - 1);
+        world.machine.set_version(history::RECEIVED_CANCELS - 1);
         assert_eq!(end_with(&mut world, code), failure(code, "no"));
         let redrivable = letters(&world).into_iter().filter(|(_, letter)| !letter.was_cancelled);
         assert_eq!(redrivable.count(), letter_count);
@@ -324,9 +324,9 @@ fn run_of_a_workflow_is_not_redriven() {
 fn letter_after_a_restore_has_no_number_of_the_lost_period() {
     let restored = NUMBERS_SKIPPED_MIN + 7;
     let cases = [
-        (restored, level::RESTORED_LETTER_NUMBERS, [restored, restored + 1]),
-        (restored, level::RESTORED_LETTER_NUMBERS - 1, [0, 1]),
-        (7, level::RESTORED_LETTER_NUMBERS, [0, 1]),
+        (restored, history::RESTORED_LETTER_NUMBERS, [restored, restored + 1]),
+        (restored, history::RESTORED_LETTER_NUMBERS - 1, [0, 1]),
+        (7, history::RESTORED_LETTER_NUMBERS, [0, 1]),
     ];
     for (forgotten_version, level, expected) in cases {
         let mut world = World::new();

@@ -27,7 +27,6 @@ use abide_model::error::{BUILD_TOO_OLD, TOO_LARGE, UNSUPPORTED};
 use abide_model::id::{InvocationId, Millis, ObjectId};
 use abide_model::image::{CollectionLoad, RestoreMark, RestoreStep};
 use abide_model::index::claim::Reservation;
-use abide_model::level;
 use abide_model::limits::{ENTRY_CHANGES_MAX, STAGED_ENTRIES_RETENTION_MS, SizeLimits};
 use abide_model::protocol::Failure;
 use abide_model::table::{
@@ -39,6 +38,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::CONFLICT;
+use crate::history;
 use crate::rule::index::unique;
 use crate::rule::mailbox::{self, KeyHolder};
 use crate::rule::{collection, erasure, expiry, prepared, removal, start, state, state_size};
@@ -181,7 +181,7 @@ impl<'a> StateRestore<'a> {
             Some(expected) => expected == stored.version(),
             None => state::names(txn, object)?.is_empty(),
         };
-        Ok(if !txn.has_level(level::STATE_RESTORES) {
+        Ok(if !txn.has_level(history::STATE_RESTORES) {
             Some(Failure::coded(409, BUILD_TOO_OLD, "restores of state need feature level 14"))
         } else if target.exclusive_object().is_none() {
             let text = "the state of a workflow cannot be restored, because it belongs to the journal of its run";

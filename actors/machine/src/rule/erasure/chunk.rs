@@ -13,7 +13,6 @@ use abide_model::erasure::{
     TrackedServiceRow,
 };
 use abide_model::id::{InvocationId, Millis};
-use abide_model::level;
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
     ActiveErasures, AwaitingErasure, Completions, Entries, Erasures, Expiries, Expiry, ExpiryKey, FeedSubjects,
@@ -25,6 +24,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::{remains, results, spread, tenants};
+use crate::history;
 use crate::rule::{self, accept, dead_letter, expiry, removal, start};
 use crate::txn::Txn;
 
@@ -87,7 +87,7 @@ pub(crate) fn proceed(txn: &mut Txn<'_>, number: u64) -> Result<usize, ReadError
         }
         active.set_phase(next);
         if next == ErasurePhase::Release {
-            if txn.has_level(level::COMPLETE_ERASURES) {
+            if txn.has_level(history::COMPLETE_ERASURES) {
                 rule::index::pass_erased(txn, &active.erasure.keys)?;
             }
             txn.erasures.set(number, &active);
@@ -160,7 +160,7 @@ impl Chunk {
                     rule::schedule::delete(txn, id)?;
                     self.removed.schedules += 1;
                 }
-                if txn.has_level(level::COMPLETE_ERASURES) { ErasurePhase::Tenants } else { after_tenants(txn)? }
+                if txn.has_level(history::COMPLETE_ERASURES) { ErasurePhase::Tenants } else { after_tenants(txn)? }
             }
             ErasurePhase::Tenants => {
                 self.erase_tenants(txn)?;

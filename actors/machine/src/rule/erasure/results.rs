@@ -9,12 +9,12 @@
 use abide_model::command::Target;
 use abide_model::erasure::{KeySelection, TrackedServiceRow};
 use abide_model::id::{InvocationId, ObjectId};
-use abide_model::level;
 use abide_model::table::{Empty, Invocations, LetterRow, Prepared, ResultKeys, Table as _, TrackedServices};
 use abide_model::transaction::PreparedRow;
 use abide_model::view::ReadError;
 
 use super::remains;
+use crate::history;
 use crate::txn::Txn;
 
 pub(super) fn on_begin(txn: &mut Txn<'_>, keys: &KeySelection) -> Result<(), ReadError> {
@@ -42,7 +42,7 @@ pub(crate) fn is_erased(txn: &Txn<'_>, id: InvocationId, target: Option<&Target>
 
 #[inline]
 pub(crate) fn on_retained(txn: &mut Txn<'_>, id: InvocationId, target: &Target) {
-    if !txn.erasures.tracked.is_empty() || (target.part.is_some() && txn.has_level(level::COMPLETE_ERASURES)) {
+    if !txn.erasures.tracked.is_empty() || (target.part.is_some() && txn.has_level(history::COMPLETE_ERASURES)) {
         list(txn, id, target);
     }
 }
@@ -70,7 +70,7 @@ pub(crate) fn on_removed(txn: &mut Txn<'_>, id: InvocationId, target: Option<&Ta
 
 pub(crate) fn list_letter(txn: &mut Txn<'_>, letter: &LetterRow) {
     if let (Some(id), Some(target)) = (letter_id(letter), &letter.target)
-        && txn.has_level(level::COMPLETE_ERASURES)
+        && txn.has_level(history::COMPLETE_ERASURES)
     {
         list(txn, id, target);
     }

@@ -499,14 +499,14 @@ fn erasure_of_a_prefix_finds_both_forms_of_results_in_several_chunks() {
     };
     let empty = World::new();
     for unique in 0..1_000 {
-        for version in [level::ORDERED_RESULTS, level::ORDERED_RESULTS - 1] {
+        for version in [history::ORDERED_RESULTS, history::ORDERED_RESULTS - 1] {
             let key = format!("ada-{version}-{unique}");
             apply(version, Body::Turn(turn(&empty, &key, unique, Vec::new())));
         }
     }
-    apply(level::ORDERED_RESULTS, erase(1, KeySelection::prefix("S", "ada")));
+    apply(history::ORDERED_RESULTS, erase(1, KeySelection::prefix("S", "ada")));
     for _ in 0..20 {
-        apply(level::ORDERED_RESULTS, fire());
+        apply(history::ORDERED_RESULTS, fire());
     }
     assert_eq!(rows.row::<Erasures>(&erasure_id(1)).unwrap().removed.results, 2_000);
     assert!(rows.all::<Completions>().is_empty() && rows.all::<abide_model::table::Results>().is_empty());
@@ -524,7 +524,7 @@ fn tracked_result_that_expires_leaves_no_key() {
 
 #[test]
 fn queued_turn_that_writes_nothing_leaves_no_object() {
-    for (version, rows) in [(level::ERASURE, 1), (level::NO_EMPTY_OBJECTS, 0)] {
+    for (version, rows) in [(LEVEL_13, 1), (history::NO_EMPTY_OBJECTS, 0)] {
         let mut world = World::new();
         world.machine.set_version(version);
         world.apply(invoked(request(1, turn_on(ADA))));
@@ -565,7 +565,7 @@ fn erasure_ends_after_a_restore_that_lost_its_markers() {
 #[test]
 fn erasure_restored_into_another_partition_still_searches_letters() {
     let mut world = World::new();
-    world.machine.set_version(abide_model::codec::LEVEL_13);
+    world.machine.set_version(LEVEL_13);
     fill(&mut world, ADA);
     world.apply(erase_ada());
     while world.rows.all::<ActiveErasures>()[0].1.phase() != ErasurePhase::Results {
@@ -741,9 +741,9 @@ fn use_rate(world: &mut World, unique: u128, tenant: &str) {
 #[test]
 fn rate_from_before_level_14_is_hidden_by_an_erasure() {
     let mut world = World::new();
-    world.machine.set_version(abide_model::codec::LEVEL_13);
+    world.machine.set_version(LEVEL_13);
     use_rate(&mut world, 1, ADA);
-    world.machine.set_version(abide_model::codec::LEVEL_14);
+    world.machine.set_version(LEVEL_14);
     assert_eq!(visible_limits(&world), 1);
     world.apply(erase(1, KeySelection::key("S", ADA)));
     finish(&mut world);

@@ -1,7 +1,6 @@
 use std::cell::Cell;
 use std::ops::ControlFlow;
 
-use abide_model::codec::{LEVEL_13, LEVEL_14, LEVEL_15, LEVEL_16};
 use abide_model::command::{Body, Command, Invoke, Receipt};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::journal;

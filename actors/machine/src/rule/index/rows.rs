@@ -2,7 +2,6 @@
 
 use abide_model::id::ObjectId;
 use abide_model::index::{IndexPhase, IndexRow, key};
-use abide_model::level;
 use abide_model::limits::INDEX_FIELDS_MAX;
 use abide_model::table::{
     CountRow, FieldsPlace, IndexCounts, IndexRows, ObjectRow, Objects, States, Table as _, fields_apart, inline_field,
@@ -11,6 +10,7 @@ use abide_model::view::{ReadError, RowKey, View as _};
 use bytes::Bytes;
 
 use super::{ActiveIndex, unique};
+use crate::history;
 use crate::txn::Txn;
 
 /// The stored JSON of each field of an index.
@@ -42,7 +42,7 @@ pub(super) fn follow_changes(txn: &mut Txn<'_>, indexes: &[ActiveIndex]) -> Resu
                 replace(txn, index, &id, old.as_ref(), new.as_ref())?;
             } else if let Some(old) = &old
                 && index.row.phase() == IndexPhase::Dropping
-                && txn.has_level(level::COMPLETE_ERASURES)
+                && txn.has_level(history::COMPLETE_ERASURES)
             {
                 // An erasure could not find this row once the state has other values.
                 let (row, _) = key::row(index.id, &index.row.definition, &id.key, old.iter().map(Option::as_deref));

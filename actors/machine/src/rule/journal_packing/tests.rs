@@ -1,4 +1,3 @@
-use abide_model::codec::{LEVEL_12, LEVEL_13, LEVEL_15, LEVEL_16};
 use abide_model::command::{Body, Command, Control, Invoke, Verb};
 use abide_model::limits::{ORDERED_PACKED_JOURNAL_BYTES_MAX, PACKED_JOURNAL_BYTES_MAX};
 use abide_model::table::Journals;

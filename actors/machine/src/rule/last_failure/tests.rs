@@ -1,4 +1,3 @@
-use abide_model::codec::LEVEL_15;
 use abide_model::command::{FlowMessage, Invoke, Next, Target, Verb};
 use abide_model::limits::LAST_FAILURE_BYTES_MAX;
 use abide_model::protocol::{Code, Failure, Output, OutputResult};

@@ -79,7 +79,7 @@ fn first_level_8_entry_indexes_existing_rows() {
     let failed = Some(failure(422, "no"));
     world.apply(Body::Turn(Turn { outcome: failed, ..record(id(9), Some(kept), version(0, 0), vec![]) }));
     assert!(!world.machine.listed() && counts(&world).is_empty());
-    world.machine.set_version(codec::LEVEL_8);
+    world.machine.set_version(LEVEL_8);
     world.apply(order(old, Verb::Pause));
     assert!(world.machine.listed());
     let total = |world: &World| counts(world).iter().map(|(.., count)| count).sum::<u64>();

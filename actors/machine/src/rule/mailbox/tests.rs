@@ -63,7 +63,7 @@ fn classes_go_in_order_and_each_is_fifo() {
     assert_eq!(order_of(&mut world), [1, 4, 6, 3, 7, 2, 5]);
     assert!(world.rows.all::<Objects>().is_empty());
     // Empty lanes leave no data in a row that stays.
-    older.machine.set_version(abide_model::codec::LEVEL_13);
+    older.machine.set_version(LEVEL_13);
     order_of(&mut older);
     assert_eq!(older.object(), ObjectRow { head: 3, tail: 3, ..ObjectRow::default() });
 }

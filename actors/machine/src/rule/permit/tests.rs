@@ -1,4 +1,3 @@
-use abide_model::codec::LEVEL_12;
 use abide_model::command::{Body, Deliver, FlowMessage, Next, Verb};
 use abide_model::permit::{RATE_WINDOWS_MAX, StepRelease};
 use abide_model::table::{LimitQueues, Limits, Permits};
@@ -172,7 +171,7 @@ fn repeated_request_leaves_a_window_that_level_12_gave_another_period() {
         let flow = world.start_flow(number, plain_flow());
         world.append(flow, vec![request]);
     }
-    world.machine.set_version(level::PERMIT_RECOVERY);
+    world.machine.set_version(history::PERMIT_RECOVERY);
     world.append(id(2), vec![hourly]);
     let windows: Vec<_> = world.rows.all::<Limits>().iter().map(|(_, row)| (row.per_ms, row.waiting)).collect();
     assert_eq!(windows, [(500, 1), (3_600_000, 1)]);

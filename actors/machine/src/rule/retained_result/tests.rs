@@ -1,4 +1,3 @@
-use abide_model::codec::{LEVEL_15, LEVEL_16};
 use abide_model::command::{Invoke, Verb};
 use abide_model::limits::EXPIRED_ROWS_PER_COMMAND_SOFT_MAX;
 use abide_model::protocol::{PromiseResult, Value};

@@ -1,4 +1,3 @@
-use abide_model::codec::LEVEL_13;
 use abide_model::command::{AttemptFailed, Body, Next, Verb};
 use abide_model::protocol::{Code, SIGNAL_CANCEL};
 use abide_model::retries::{RetryWake, StepRetries, StepRetry};

@@ -1,6 +1,5 @@
 //! The cases of [`super`].
 
-use abide_model::codec::{LEVEL_10, LEVEL_11};
 use abide_model::command::{
     Body, CatchUp, Command, Invoke, Next, OutboxBody, Outcome, OutcomeKind, Overlap, Response, ScheduleAction,
     ScheduleCommand, ScheduleDefinition, ScheduleEdit, ScheduleFire, ScheduleNext, Sink,
@@ -551,7 +550,7 @@ fn edit_with_paused_pauses_and_resumes() {
 #[test]
 fn edit_in_an_older_entry_is_a_plain_put() {
     let mut newer = firing(Overlap::Allow);
-    newer.machine.set_version(abide_model::codec::LEVEL_8);
+    newer.machine.set_version(LEVEL_8);
     let mut older = newer.clone();
     newer.apply(edited("h", Some(1), Some(true)));
     older.apply(put(ScheduleDefinition { first_due: 3000, ..definition() }));

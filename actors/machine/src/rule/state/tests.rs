@@ -215,9 +215,7 @@ fn small_state_is_inline() {
 
 #[test]
 fn state_of_kilobytes_is_inline_with_few_fields_at_the_new_level() {
-    for (level, fields, expected) in
-        [(codec::LEVEL_13, 2, (0, 2)), (codec::LEVEL_14, 32, (32, 0)), (codec::LEVEL_14, 33, (0, 33))]
-    {
+    for (level, fields, expected) in [(LEVEL_13, 2, (0, 2)), (LEVEL_14, 32, (32, 0)), (LEVEL_14, 33, (0, 33))] {
         let mut world = World::new();
         world.machine.set_version(level);
         let flow = world.start_flow(1, flow_on("k"));
@@ -234,7 +232,7 @@ fn state_layout_follows_the_row() {
     world.machine.set_version(codec::VERSION);
     world.apply(turn(1, version(0, 0), 0));
     assert_eq!(places(&world), (0, 1));
-    world.machine.set_version(codec::LEVEL_8);
+    world.machine.set_version(LEVEL_8);
     let flow = world.start_flow(2, flow_on("k"));
     world.append(flow, vec![set_state("b", "2")]);
     assert_eq!(places(&world), (0, 2));

@@ -1,4 +1,3 @@
-use abide_model::codec::LEVEL_10;
 use abide_model::command::{Body, Invoke, Next, StateVersion, Target, Turn, Verb};
 use abide_model::effect::Effect;
 use abide_model::trace::{OPEN_SPANS_MAX, Span, SpanId, SpanKind, SpanOutcome, SpanPart, TraceContext, TraceId};

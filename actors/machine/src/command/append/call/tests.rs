@@ -1,4 +1,3 @@
-use abide_model::codec::{LEVEL_13, LEVEL_14};
 use abide_model::command::{FlowMessage, Invoke, OutboxBody, OutboxMessage, Sink};
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, PartitionId};

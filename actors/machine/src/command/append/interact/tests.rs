@@ -1,4 +1,3 @@
-use abide_model::codec::{LEVEL_9, LEVEL_10};
 use abide_model::command::{Attach, FlowMessage, Invoke, OutboxBody, Signal, Sink};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::protocol::{

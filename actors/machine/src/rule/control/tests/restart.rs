@@ -1,6 +1,5 @@
 //! The cases of [`crate::rule::control::restart`].
 
-use abide_model::codec::{LEVEL_12, LEVEL_13, LEVEL_14};
 use abide_model::command::{Access, Body, Control, FlowMessage, Form, Invoke, Next, Target, Verb};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::InvocationId;

@@ -165,7 +165,7 @@ fn restored_state_keeps_only_a_life_that_still_lasts() {
 #[test]
 fn step_below_its_level_is_refused() {
     let mut world = World::new();
-    world.machine.set_version(level::STATE_RESTORES - 1);
+    world.machine.set_version(history::STATE_RESTORES - 1);
     world.apply(fields(1, None, vec![set("a", "0")]));
     assert_eq!((status(&world, 1), world.field("a")), (409, None));
 }

@@ -1,10 +1,10 @@
-use abide_model::codec::{LEVEL_14, LEVEL_15, LEVEL_16};
 use abide_model::command::{OutboxBody, Outcome};
 use abide_model::protocol::Failure;
 use abide_model::table::{Status, TransactionLines};
 use abide_model::transaction::Obstacle;
 
 use super::*;
+use crate::testing::{LEVEL_14, LEVEL_15, LEVEL_16};
 
 /// Transaction 1 is postponed at `level`. Transactions 3 to 5 follow it, and run their first parts if they can.
 fn postponed_at(level: u8) -> PartitionPair {
