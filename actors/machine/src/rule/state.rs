@@ -53,7 +53,7 @@ pub(crate) fn write(txn: &mut Txn<'_>, object: &ObjectId, changes: &[FieldChange
     Ok(has_collections)
 }
 
-/// As [`write`], for an object whose row is known. The caller writes the row.
+/// As [`write()`], for an object whose row is known. The caller writes the row.
 pub(crate) fn write_of(
     txn: &mut Txn<'_>,
     object: &ObjectId,
