@@ -2,7 +2,7 @@
 
 use abide_model::command::{Access, Form, Invoke, Priority, Target};
 use abide_model::id::{InvocationId, Millis, PartitionKey};
-use abide_model::limits::SizeLimits;
+use abide_model::limits::{BODY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX};
 use abide_model::protocol::scope::{self, Scope};
 use abide_model::protocol::{Failure, Header};
 use abide_model::trace::set_traceparent;
@@ -158,21 +158,12 @@ fn is_empty(key: &str, headers: &[Header]) -> bool {
     key.is_empty() || is_bare_scope && headers.iter().any(|header| header.key == scope::HEADER)
 }
 
-/// Checks the lengths against the limits of the newest feature level.
+/// Checks the lengths of a request's parts, in bytes, against their limits.
 pub fn check_lengths(key: Option<&str>, idempotency_key: Option<&str>, input: usize) -> Result<(), Inadmissible> {
-    check_against(&SizeLimits::NEWEST, key, idempotency_key, input)
-}
-
-pub(crate) fn check_against(
-    sizes: &SizeLimits,
-    key: Option<&str>,
-    idempotency_key: Option<&str>,
-    input: usize,
-) -> Result<(), Inadmissible> {
     let lengths = [
-        ("the key", key.map_or(0, str::len), sizes.key),
-        ("the idempotency key", idempotency_key.map_or(0, str::len), sizes.idempotency_key),
-        ("the argument", input, sizes.body),
+        ("the key", key.map_or(0, str::len), KEY_BYTES_MAX),
+        ("the idempotency key", idempotency_key.map_or(0, str::len), IDEMPOTENCY_KEY_BYTES_MAX),
+        ("the argument", input, BODY_BYTES_MAX),
     ];
     match lengths.into_iter().find(|(_, length, max)| length > max) {
         Some((what, _, max)) => Err(Inadmissible::TooLong { what, max }),

@@ -60,7 +60,7 @@ impl<'a> NewArgument<'a> {
     }
 }
 
-/// Sets [`Target::waits_for_code`]. The feature level 13 must be in force.
+/// Sets [`Target::waits_for_code`].
 pub fn wait_for_code(invoke: &mut Invoke) {
     if let Some(target) = &mut invoke.target {
         target.waits_for_code = true;

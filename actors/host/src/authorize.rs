@@ -11,7 +11,6 @@ use abide_model::effect::Work;
 use abide_model::error::{HANDLER_PANIC, NO_CODE, STATE_MISMATCH};
 use abide_model::hold::CodePhase;
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::protocol::{Failure, Header, caller};
 use abide_sdk::__private::{EntrySource, has_read_only_token_headers, take_caller_read};
 use abide_sdk::AccessRequest;
@@ -90,8 +89,8 @@ pub(crate) fn recheck<P: Port>(
     work: &Work,
     state: CheckedState<'_>,
 ) -> Result<Option<Outcome>, AttemptFault> {
-    if !env.settings.format.peer_rules().is_empty() {
-        await_function(env.settings.format.peer_rules(), work)?;
+    if !env.settings.cluster_rules.peer_rules().is_empty() {
+        await_function(env.settings.cluster_rules.peer_rules(), work)?;
     }
     if !service.has_authorize {
         return Ok(None);
@@ -103,7 +102,7 @@ pub(crate) fn recheck<P: Port>(
     match decide(service, handler, &work.target, &work.headers, AccessOperation::Invoke, state) {
         Ok(true) => Ok(None),
         Ok(false) => {
-            let owner = owner(env, &work.headers).map(|owner| ResultOwner { has_no_effects: true, ..owner });
+            let owner = ResultOwner::of(&work.headers).map(|owner| ResultOwner { has_no_effects: true, ..owner });
             Ok(Some(Outcome { owner: owner.map(Box::new), ..Outcome::failure(refusal(&work.headers)) }))
         }
         Err(fault) => Err(AttemptFault { failure: conceal(env, service, &work.target, &fault), ..fault }),
@@ -112,8 +111,8 @@ pub(crate) fn recheck<P: Port>(
 
 /// Like [`recheck`], for an attempt of a flow. The current code decides, and a flow that has begun continues.
 pub(crate) fn recheck_flow<P: Port>(env: &Env<P>, start: &StartAttempt) -> Result<Option<Outcome>, AttemptFault> {
-    if !env.settings.format.peer_rules().is_empty() && !start.has_begun() {
-        await_function(env.settings.format.peer_rules(), &start.work)?;
+    if !env.settings.cluster_rules.peer_rules().is_empty() && !start.has_begun() {
+        await_function(env.settings.cluster_rules.peer_rules(), &start.work)?;
     }
     let service = env.service(&start.work.target.service);
     let Some(service) = service.filter(|service| service.has_authorize && !start.has_begun()) else { return Ok(None) };
@@ -185,16 +184,10 @@ fn conceal<P: Port>(env: &Env<P>, service: &BoundService, target: &Target, fault
     }
 }
 
-fn owner<P: Port>(env: &Env<P>, headers: &[Header]) -> Option<ResultOwner> {
-    // Older replicas would store the result without it.
-    ResultOwner::of(headers).filter(|_| env.settings.format.level().has(level::AUTHORIZATION))
-}
-
 /// Records that the handler on this thread has just read its caller.
-fn make_private<P: Port>(env: &Env<P>, owner: &mut ResultOwner) {
+fn make_private(owner: &mut ResultOwner) {
     if !owner.name.is_empty() {
-        // Older replicas would store the result without the exception.
-        owner.make_private(has_read_only_token_headers() && env.settings.format.level().has(level::KEY_LIVES));
+        owner.make_private(has_read_only_token_headers());
     }
 }
 
@@ -204,8 +197,7 @@ fn trusted_owner(fields: &Fields) -> ResultOwner {
 }
 
 /// Adds the caller to the result of the turn that has just run on this thread, if others may request that result.
-pub(crate) fn with_owner<P: Port>(
-    env: &Env<P>,
+pub(crate) fn with_owner(
     service: &BoundService,
     handler: usize,
     request: &TurnRequest<'_>,
@@ -216,15 +208,12 @@ pub(crate) fn with_owner<P: Port>(
     if !request.may_be_stored || !(has_read_caller || service.authorizes(Some(handler))) {
         return outcome;
     }
-    if let Some(mut owner) = owner(env, request.headers) {
+    if let Some(mut owner) = ResultOwner::of(request.headers) {
         if has_read_caller {
-            make_private(env, &mut owner);
+            make_private(&mut owner);
         }
         outcome.owner = Some(Box::new(ResultOwner { has_no_effects: outcome.is_failure(), ..owner }));
-    } else if service.authorizes(Some(handler))
-        && service.is_keyed()
-        && env.settings.format.level().has(level::KEY_LIVES)
-    {
+    } else if service.authorizes(Some(handler)) && service.is_keyed() {
         outcome.owner = Some(Box::new(trusted_owner(fields)));
     }
     outcome
@@ -242,14 +231,14 @@ impl FlowOwner {
     /// Returns `None` for a trusted caller, unless a function guards the result. `has_authorize` describes the code
     /// that the attempt runs, and saves other trusted flows a lookup.
     pub(crate) fn new<P: Port>(env: &Env<P>, start: &StartAttempt, has_authorize: bool) -> Option<Self> {
-        let owner = owner(env, &start.work.headers);
+        let owner = ResultOwner::of(&start.work.headers);
         if owner.is_none() && !has_authorize {
             return None;
         }
         let target = &start.work.target;
         let service = env.service(&target.service).filter(|service| service.has_authorize);
         let is_needed = service.is_some_and(|service| service.authorizes(service.handler_index(&target.handler)));
-        let has_lives = is_needed && target.key.is_some() && env.settings.format.level().has(level::KEY_LIVES);
+        let has_lives = is_needed && target.key.is_some();
         let Some(mut owner) = owner else {
             return has_lives.then(|| Self::trusted(start));
         };
@@ -273,9 +262,9 @@ impl FlowOwner {
         Self { awaits_life: may_outlive_state && owner.needs_life, owner, is_needed: true }
     }
 
-    pub(crate) fn note_caller_read<P: Port>(&mut self, env: &Env<P>) {
+    pub(crate) fn note_caller_read(&mut self) {
         self.is_needed = true;
-        make_private(env, &mut self.owner);
+        make_private(&mut self.owner);
     }
 
     pub(crate) fn note_effect(&mut self) {

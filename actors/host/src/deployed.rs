@@ -177,7 +177,7 @@ impl<P: Port> DeployedTurn<P> {
             let span = Span::invocation(context, request.id, request.target, outcome);
             tracer.end(span.into_child(parent.span, SpanKind::Attempt { number: None }, start_us));
         }
-        Ok(ended?.map_err(|failure| turn::bounded(failure, self.env.settings.format.sizes().result)))
+        Ok(ended?.map_err(turn::bounded))
     }
 
     /// Sends one request, and another each time the handler awaits a lazy read or the id of a send.

@@ -29,11 +29,10 @@ use abide_model::command::{Access, Target};
 use abide_model::handover::DrainMode;
 use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_model::table::{Awaiting, JournalRow};
 use abide_model::trace::TraceContext;
-use abide_sdk::__private::needs_other_code;
+use abide_sdk::__private::{StateLevel, needs_other_code};
 use abide_sdk::attempt::{Attempt, AttemptError, AttemptStart, Execution};
 
 use crate::argument;
@@ -244,7 +243,7 @@ impl<P: Port> Flows<P> {
     fn finish(&self, attempt: &AttemptRef, drain_mode: DrainMode) {
         let Some(slot) = self.current(attempt.id, attempt.attempt) else {
             // The attempt has ended, or has never begun.
-            return submit_in_background(&self.env, attempt.give_way(self.env.settings.format.level(), None));
+            return submit_in_background(&self.env, attempt.give_way(None));
         };
         slot.drain_mode.set(slot.drain_mode.get().max(Some(drain_mode)));
         slot.wake();
@@ -350,20 +349,17 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
     let start = AttemptStart { id, key, shared, fields, journal, failures, clock, idempotency_key, weight };
     if let Some(remote) = service.executable.remote() {
         let span = TraceContext::of(&work.headers).map(|it| it.traceparent(it.attempt_span(id, attempt)));
-        let attempt = remote.begin_traced(start, stored.as_ref(), handler, span);
+        let attempt = remote.begin(start, stored.as_ref(), handler, span);
         return attempt.map(Guarded::new).map_err(|reason| AttemptFault::error(Failure::new(500, reason)));
     }
     let load = || Attempt::start_stored(start, stored, collections, &service.executable, handler);
     match marker::in_phase(CodePhase::Load, || catch(load)) {
         Ok(Ok(attempt)) => {
-            let attempt = attempt.with_state_rules(env.settings.format.state_rules()).with_latest_state(latest);
+            let attempt = attempt.with_state_rules(StateLevel::Level14).with_latest_state(latest);
             let attempt = attempt.with_queries(Rc::clone(&env.queries)).with_incarnation(work.incarnation);
             let mut attempt = attempt.retrying(last_failure.as_ref()).with_handled_len(handled_len);
-            // The partition may know the feature level before this node does.
-            if retries.is_some() || env.settings.format.level().has(level::STEP_RETRIES) {
-                attempt.schedule_retries(service.options(handler).retry.unwrap_or(env.settings.retry), retries);
-                attempt.limit_saves(env.settings.format.state_bytes_max());
-            }
+            attempt.schedule_retries(service.options(handler).retry.unwrap_or(env.settings.retry), retries);
+            attempt.limit_saves(env.settings.cluster_rules.state_bytes_max());
             Ok(Guarded::new(Box::new(attempt)))
         }
         Ok(Err(AttemptError::State(error))) if needs_other_code(&error) => Err(AttemptFault::state(&error)),

@@ -19,12 +19,12 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
 use crate::backlog::{ShardBacklog, calls_in};
+use crate::cluster_rules::ClusterRules;
 use crate::containment::Containment;
 use crate::containment::watchdog::WatchdogThread;
 use crate::env::Env;
 use crate::event::HostEvent;
 use crate::flow::FlowRoutes;
-use crate::format::LogFormat;
 use crate::layout::ThreadLayout;
 use crate::locality::Locality;
 use crate::metrics::{SpanMetrics, attempts_lost, overloaded_mailbox, steps_cut_off};
@@ -148,7 +148,7 @@ struct HostChannels {
     mailbox: usize,
     partitions: u32,
     overloaded: Counter,
-    format: LogFormat,
+    cluster_rules: ClusterRules,
     sends: SendAllowance,
     queries: QuerySlot,
     tracer: Option<Tracer>,
@@ -184,7 +184,7 @@ impl HostHandle {
             mailbox,
             partitions,
             overloaded: overloaded_mailbox(),
-            format: settings.format.clone(),
+            cluster_rules: settings.cluster_rules.clone(),
             sends: settings.sends.clone(),
             queries: settings.queries.clone(),
             tracer: settings.tracer.clone(),
@@ -192,10 +192,10 @@ impl HostHandle {
         }))
     }
 
-    /// Returns the feature level that the handler threads observe.
+    /// Returns the rules that the handler threads observe.
     #[must_use]
-    pub fn format(&self) -> &LogFormat {
-        &self.0.format
+    pub fn cluster_rules(&self) -> &ClusterRules {
+        &self.0.cluster_rules
     }
 
     #[must_use]

@@ -20,6 +20,7 @@
 //! | `layout` | assigns the threads to drivers |
 //! | [`argument`] | messages whose argument no longer decodes |
 //! | [`authorize`] | runs `authorize` functions, and marks results with their caller |
+//! | [`cluster_rules`] | the quota of state and the access rules that the driver passes on |
 //! | [`peer_rules`] | the access rules that only other nodes have during a deploy |
 //! | `outgoing` | resolves the sends and calls of handlers |
 //! | [`trace`] | sampling, the queue of spans, ids in logs |
@@ -36,13 +37,13 @@ pub mod argument;
 pub mod authorize;
 mod backlog;
 mod clock;
+pub mod cluster_rules;
 pub mod containment;
 mod deployed;
 mod env;
 pub mod event;
 mod fault;
 mod flow;
-pub mod format;
 mod guard;
 mod host;
 mod layout;

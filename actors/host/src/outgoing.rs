@@ -1,18 +1,16 @@
 //! Resolves the sends and calls of handlers into invocations, using this node's registry.
 
 mod size;
-pub(crate) mod timer;
+mod timer;
 
-use abide_model::collection::{CollectionChange, WriteEntries};
+use abide_model::collection::WriteEntries;
 use abide_model::command::{FlowMessage, Invoke};
-use abide_model::error::BUILD_TOO_OLD;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::REPEATED_ARGUMENT_BYTES_MAX;
 use abide_model::protocol::scope::{self, Scope};
-use abide_model::protocol::{Call, Code, Failure, OneWayCall, RawMessage, SetState};
+use abide_model::protocol::{Call, Code, Failure, OneWayCall, RawMessage};
+use abide_model::scope_rule;
 use abide_model::transaction;
-use abide_model::{level, scope_rule};
-use abide_sdk::__private::needs_level_13;
 use abide_sdk::service::Kind;
 use abide_sdk::turn::OutgoingSend;
 use bytes::Bytes;
@@ -20,7 +18,6 @@ use bytes::Bytes;
 use crate::admission::{HandlerRequest, admit};
 use crate::argument;
 use crate::env::{Env, not_registered};
-use crate::format::LogFormat;
 use crate::port::Port;
 use crate::transaction::{TransactionPlan, refused};
 
@@ -76,7 +73,7 @@ pub(crate) fn message<P: Port>(
     caller: InvocationId,
     message: RawMessage,
 ) -> Result<FlowMessage, Failure> {
-    size::check(&message, env.settings.format.sizes())?;
+    size::check(&message)?;
     let malformed = |error: abide_model::codec::CodecError| Failure::new(500, error.to_string());
     let mut callee = match message.code {
         Code::CALL => {
@@ -123,24 +120,9 @@ pub(crate) fn message<P: Port>(
             };
             Some(resolve(env, caller, callee, request)?)
         }
-        // The payload is a `Removal`, which older nodes would ignore.
-        Code::END if !message.payload.is_empty() => {
-            env.settings.format.check_erasure()?;
-            None
-        }
-        code if code.needs_level_12() => {
-            env.settings.format.check_level_12()?;
-            if let Code::WRITE_ENTRIES | Code::STEP_OUTPUT = code {
-                let WriteEntries { changes } = message.decode().map_err(malformed)?;
-                check_collections(&env.settings.format, &changes, [])?;
-                env.metrics.count_entries(&changes);
-            }
-            None
-        }
-        Code::SET_STATE if !env.settings.format.level().has(level::CODE_MARKS) => {
-            // The machine reports a message that does not decode.
-            let value = message.decode::<SetState>().ok().and_then(|set| set.value);
-            check_collections(&env.settings.format, &[], value.iter().map(|value| &value.content))?;
+        Code::WRITE_ENTRIES | Code::STEP_OUTPUT => {
+            let WriteEntries { changes } = message.decode().map_err(malformed)?;
+            env.metrics.count_entries(&changes);
             None
         }
         _ => None,
@@ -149,20 +131,6 @@ pub(crate) fn message<P: Port>(
         callee.input = Bytes::new();
     }
     Ok(FlowMessage { callee: callee.map(Box::new), ..FlowMessage::from(message) })
-}
-
-/// Checks that every node can read the keys in `changes`, and the references among the values of `fields`.
-pub(crate) fn check_collections<'a>(
-    format: &LogFormat,
-    changes: &[CollectionChange],
-    fields: impl IntoIterator<Item = &'a Bytes>,
-) -> Result<(), Failure> {
-    if format.level().has(level::CODE_MARKS) || !needs_level_13(changes, fields) {
-        return Ok(());
-    }
-    let text = "some nodes run a build that cannot convert this field in portions, or cannot read floats and 128-bit integers in \
-                keys: upgrade them first";
-    Err(Failure::coded(503, BUILD_TOO_OLD, text))
 }
 
 fn resolve<P: Port>(
@@ -189,19 +157,16 @@ fn resolve<P: Port>(
     request.home = env.settings.locality.near_caller(caller, &request, options, || env.random.u64());
     let kept = env.settings.retention;
     let admitted = admit(&*service.executable, number, options, request, kept, env.now(), || env.random.u128());
-    let admitted = admitted.and_then(|(_, invoke)| env.settings.format.check(&invoke).map(|()| invoke));
-    let mut invoke = admitted.map_err(|error| {
+    let (_, mut invoke) = admitted.map_err(|error| {
         let mut failure = Failure::from(error);
         failure.message = format!("{}/{} cannot be called: {}", callee.service, callee.handler, failure.message);
         failure
     })?;
     if let Some(name) = timer_name {
-        timer::set_name(&env.settings.format, &mut invoke, name)?;
+        timer::set_name(&mut invoke, name)?;
     }
-    if env.settings.format.level().has(level::CODE_MARKS)
-        && (callee.is_typed
-            || argument::NewArgument::of(&service.executable, number, &invoke)
-                .is_readable_here(&env.settings.containment))
+    if callee.is_typed
+        || argument::NewArgument::of(&service.executable, number, &invoke).is_readable_here(&env.settings.containment)
     {
         argument::wait_for_code(&mut invoke);
     }
@@ -231,7 +196,6 @@ fn resolve_transaction<P: Port>(
     callee: Callee<'_>,
     mut request: HandlerRequest,
 ) -> Result<Invoke, Failure> {
-    env.settings.format.check_transactions()?;
     let scope = enter_scope(callee, &mut request)?;
     let admitted = transaction::parse(&request.input).and_then(|mut parts| {
         if let Some(scope) = scope {
@@ -248,29 +212,4 @@ fn resolve_transaction<P: Port>(
         Err(failure) => refused(InvocationId::fresh(caller.partition_key, env.now(), env.random.u128()), failure),
     };
     Ok(Invoke { invoked_by: Bytes::copy_from_slice(&caller.to_bytes()), ..invoke })
-}
-
-#[cfg(test)]
-mod tests {
-    use abide_model::collection::{CollectionId, EntryChange};
-    use abide_sdk::__private::encode_entry_key;
-
-    use super::*;
-
-    #[test]
-    fn wide_keys_and_partial_conversions_need_level_13() {
-        let keyed = |key: u128| {
-            let entries = vec![EntryChange { key: encode_entry_key(&key).unwrap(), value: None }];
-            [CollectionChange { entries, ..CollectionChange::default() }]
-        };
-        let whole = CollectionId::default().reference();
-        let partial = Bytes::from(CollectionId::default().reference_with_rest("{}"));
-        let format = LogFormat::default();
-        for (level, accepted) in [(12, false), (13, true)] {
-            format.set_features(level);
-            assert_eq!(check_collections(&format, &keyed(7), [&whole]), Ok(()));
-            assert_eq!(check_collections(&format, &keyed(u128::MAX), []).is_ok(), accepted);
-            assert_eq!(check_collections(&format, &[], [&partial]).is_ok(), accepted);
-        }
-    }
 }

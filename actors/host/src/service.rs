@@ -353,5 +353,5 @@ fn run<P: Port>(
         Err(TurnError::Failed(failure)) => (Outcome::failure(failure), Messages::default()),
         Err(TurnError::Broken(fault)) => return Err(fault),
     };
-    Ok(ServiceTurnEnd { outcome: authorize::with_owner(env, service, handler, request, fields, outcome), messages })
+    Ok(ServiceTurnEnd { outcome: authorize::with_owner(service, handler, request, fields, outcome), messages })
 }

@@ -8,8 +8,8 @@ use abide_sdk::__private::QuerySlot;
 use abide_sdk::service::RetryPolicy;
 
 use crate::admission::Retention;
+use crate::cluster_rules::ClusterRules;
 use crate::containment::Containment;
-use crate::format::LogFormat;
 use crate::locality::Locality;
 use crate::throttle::SendAllowance;
 use crate::trace::Tracer;
@@ -59,8 +59,7 @@ pub struct HostSettings {
     /// Maximum total bytes of a turn's input, changes, messages and result. [`TURN_BYTES_MAX`] is the default and the
     /// upper limit.
     pub turn_bytes: usize,
-    /// The cluster's feature level, which decides the size limits.
-    pub format: LogFormat,
+    pub cluster_rules: ClusterRules,
     /// Slows the handlers that send messages while a disk is almost full.
     pub sends: SendAllowance,
     /// Answers the queries of flows, once the engine exists.
@@ -101,7 +100,7 @@ impl Default for HostSettings {
             objects: 20_000,
             object_bytes: 64 << 20,
             turn_bytes: TURN_BYTES_MAX,
-            format: LogFormat::default(),
+            cluster_rules: ClusterRules::default(),
             sends: SendAllowance::default(),
             queries: QuerySlot::default(),
             clock: crate::clock::system,

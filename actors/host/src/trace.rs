@@ -8,11 +8,9 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use abide_model::command::{Invoke, Outcome};
-use abide_model::level;
 use abide_model::protocol::Header;
 use abide_model::trace::{HEADER, Span, TRACEPARENT, TRACESTATE, TraceContext, TraceId, TraceParent, remove_header};
 
-use crate::format::LogFormat;
 pub use crate::metrics::SpanMetrics;
 pub(crate) use log_scope::LogScope;
 pub use log_scope::{LOG_SPAN_TARGET, LogIds};
@@ -44,13 +42,12 @@ impl Sampler {
 pub struct Tracer {
     sampler: Sampler,
     queue: Arc<SpanQueue>,
-    format: LogFormat,
 }
 
 impl Tracer {
     #[must_use]
-    pub fn new(sampler: Sampler, queue: Arc<SpanQueue>, format: LogFormat) -> Self {
-        Self { sampler, queue, format }
+    pub fn new(sampler: Sampler, queue: Arc<SpanQueue>) -> Self {
+        Self { sampler, queue }
     }
 
     /// Returns the context of a request from outside if its trace is sampled. `random` provides the id of a new trace.
@@ -58,7 +55,7 @@ impl Tracer {
         remove_header(headers, HEADER);
         let parent = TraceParent::of(headers);
         let trace = parent.map_or_else(|| TraceId(random().max(1)), |parent| parent.trace);
-        if !self.sampler.samples(trace, parent) || !self.format.level().has(level::TRACES) {
+        if !self.sampler.samples(trace, parent) {
             return None;
         }
         if parent.is_none() {

@@ -10,10 +10,10 @@ use abide_model::error::TOO_LARGE;
 use abide_model::hold::CodePhase;
 use abide_model::id::InvocationId;
 use abide_model::index::{IndexDefinition, claim};
+use abide_model::limits::{RESULT_BYTES_MAX, SENDS_PER_TURN_MAX, STATE_VALUE_BYTES_MAX};
 use abide_model::protocol::{Failure, Header};
 use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext};
-use abide_model::{level, limits};
-use abide_sdk::__private::{Baseline, EntrySource, SavedState};
+use abide_sdk::__private::{Baseline, EntrySource, SavedState, StateLevel};
 use abide_sdk::service::{Fields, Instance};
 use abide_sdk::turn::{Read, Turn, TurnCancel, TurnStart};
 use bytes::Bytes;
@@ -153,12 +153,12 @@ fn run_turn<P: Port>(
     let executable = service.executable.as_ref();
     let ran = catch(|| {
         let broken = |error| TurnError::Broken(AttemptFault::state(&error));
-        baseline.take(executable, instance.as_ref(), before, env.settings.format.state_rules()).map_err(broken)?;
+        baseline.take(executable, instance.as_ref(), before, StateLevel::Level14).map_err(broken)?;
         let mut cx = Turn::new(start(env, request));
         let result = instance.turn(handler, &mut cx, request.input.clone());
         let cancels = cx.take_cancels();
         let removal = cx.take_removal();
-        let failed = |failure| TurnError::Failed(bounded(failure, env.settings.format.sizes().result));
+        let failed = |failure| TurnError::Failed(bounded(failure));
         let value = result.map_err(failed)?;
         let create = || CollectionId { created_at: env.now().0, nonce: env.random.u64() };
         let state = baseline.save(executable, instance.as_ref(), before, entries, create);
@@ -170,12 +170,10 @@ fn run_turn<P: Port>(
         Ok(done) => done?,
         Err(panic) => return Err(TurnError::Broken(AttemptFault::panic(panic))),
     };
-    let awaits_upgrade = |failure| TurnError::Broken(AttemptFault::missing(failure));
     if let Some(removal) = &removal {
         if let Some(failure) = request.target.and_then(|target| removal.fault(target)) {
             return Err(TurnError::Failed(failure));
         }
-        env.settings.format.check_erasure().map_err(awaits_upgrade)?;
         if removal.deletes_object || removal.erases_own_key {
             // The same commit removes the state, so its changes stay out of the log.
             fields.clone_from(before);
@@ -183,31 +181,20 @@ fn run_turn<P: Port>(
         }
     }
     if !collections.is_empty() {
-        let format = &env.settings.format;
-        let supported =
-            format.check_level_12().and_then(|()| outgoing::check_collections(format, &collections, fields.values()));
-        supported.map_err(awaits_upgrade)?;
         env.metrics.count_entries(&collections);
     }
     check_count(sends.len() + cancels.len()).map_err(TurnError::Failed)?;
     let changes = changes(before, &fields);
-    let sizes = env.settings.format.sizes();
-    if let Some(large) = changes.iter().find(|change| size(change) > sizes.state_value) {
+    if let Some(large) = changes.iter().find(|change| size(change) > STATE_VALUE_BYTES_MAX) {
         let field = &large.field;
         let size = size(large);
-        return Err(too_large(format!("field `{field}` has {size} bytes, more than {}", sizes.state_value)));
+        return Err(too_large(format!("field `{field}` has {size} bytes, more than {STATE_VALUE_BYTES_MAX}")));
     }
     let unique: Vec<_> = service.unique.iter().filter(|index| sets_value(&changes, baseline, index)).cloned().collect();
-    if !unique.is_empty() {
-        env.settings.format.check_transactions().map_err(awaits_upgrade)?;
-    }
-    if sends.iter().any(|send| outgoing::timer::is_named(&send.headers)) {
-        env.settings.format.check_named_timers().map_err(awaits_upgrade)?;
-    }
     let sends = sends.into_iter().map(|send| outgoing::send(env, request.id, send));
     let mut sends = sends.collect::<Result<Vec<_>, _>>().map_err(TurnError::Failed)?;
     prepare_sends(env, service, handler, request, &mut sends);
-    if !cancels.is_empty() && env.settings.format.level().has(level::ORDERED_CANCELS) {
+    if !cancels.is_empty() {
         record_order(&mut sends, &cancels);
     }
     let cancels = cancels.iter().map(|cancel| Bytes::copy_from_slice(&cancel.target.to_bytes())).collect();
@@ -226,10 +213,10 @@ fn record_order(sends: &mut [Invoke], cancels: &[TurnCancel]) {
 
 /// Checks the number of a turn's sends and cancellations.
 pub(crate) fn check_count(count: usize) -> Result<(), Failure> {
-    if count <= limits::SENDS_PER_TURN_MAX {
+    if count <= SENDS_PER_TURN_MAX {
         return Ok(());
     }
-    let text = format!("a turn may send and cancel at most {} messages, not {count}", limits::SENDS_PER_TURN_MAX);
+    let text = format!("a turn may send and cancel at most {SENDS_PER_TURN_MAX} messages, not {count}");
     Err(Failure::coded(413, TOO_LARGE, text))
 }
 
@@ -261,7 +248,7 @@ fn sets_value(changes: &[FieldChange], baseline: &Baseline, index: &IndexDefinit
 
 /// Checks the total size, because a turn is one log command.
 pub(crate) fn check_whole<P: Port>(env: &Env<P>, request: &TurnRequest<'_>, done: &TurnOutput) -> Result<(), Failure> {
-    let most = env.settings.turn_bytes.min(env.settings.format.sizes().turn);
+    let most = env.settings.turn_bytes;
     let input = request.input.len();
     let result = done.value.len();
     let entries: usize = done.collections.iter().map(CollectionChange::encoded_len).sum();
@@ -307,12 +294,11 @@ fn run_read<P: Port>(
     if let Some(read) = cx.uncompared_read() {
         return Err(TurnError::Failed(read.report()));
     }
-    let max = env.settings.format.sizes().result;
     match ran {
-        Ok(Ok(value)) if value.len() > max => {
-            Err(too_large(format!("the result has {} bytes, more than {max}", value.len())))
+        Ok(Ok(value)) if value.len() > RESULT_BYTES_MAX => {
+            Err(too_large(format!("the result has {} bytes, more than {RESULT_BYTES_MAX}", value.len())))
         }
-        Ok(result) => result.map_err(|failure| TurnError::Failed(bounded(failure, max))),
+        Ok(result) => result.map_err(|failure| TurnError::Failed(bounded(failure))),
         Err(panic) => Err(TurnError::Broken(AttemptFault::panic(panic))),
     }
 }
@@ -345,9 +331,11 @@ fn observed<P: Port, T>(
 }
 
 /// Returns the handler's failure, or a 413 if that is too large.
-pub(crate) fn bounded(failure: Failure, max: usize) -> Failure {
+pub(crate) fn bounded(failure: Failure) -> Failure {
     match failure.encoded_len() {
-        bytes if bytes > max => Failure::coded(413, TOO_LARGE, format!("the error has {bytes} bytes, more than {max}")),
+        bytes if bytes > RESULT_BYTES_MAX => {
+            Failure::coded(413, TOO_LARGE, format!("the error has {bytes} bytes, more than {RESULT_BYTES_MAX}"))
+        }
         _ => failure,
     }
 }

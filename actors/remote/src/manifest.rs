@@ -61,9 +61,9 @@ pub struct Manifest {
     pub(crate) services: Vec<ManifestService>,
     #[serde(default)]
     lambda_compression: Value,
-    /// Grows with each registration and change. Without it, flows do not record their protocol version.
+    /// Grows with each registration and change. A flow records it with its protocol version.
     #[serde(skip)]
-    pub edition: Option<u64>,
+    pub edition: u64,
 }
 
 /// How requests and responses overlap.

@@ -85,7 +85,7 @@ struct RemoteService {
     /// Whether the manifest offers `protocol`.
     is_supported: bool,
     /// See [`Manifest::edition`].
-    edition: Option<u64>,
+    edition: u64,
     /// The same service in the versions with another random seed.
     others: Vec<Self>,
     hold_time: Duration,
@@ -111,28 +111,15 @@ impl Executable for RemoteService {
 }
 
 impl Remote for RemoteService {
-    fn begin(&self, start: AttemptStart, handler: usize) -> Box<dyn Execution> {
-        self.begin_loaded(start, handler, None)
-    }
-
     fn edition(&self) -> Option<u64> {
-        self.edition
+        Some(self.edition)
     }
 
     fn cold_start_time(&self) -> Duration {
         if self.endpoint.is_function() { COLD_START_TIME } else { Duration::ZERO }
     }
 
-    fn begin_stored(
-        &self,
-        start: AttemptStart,
-        stored: &StoredJournal,
-        handler: usize,
-    ) -> Result<Box<dyn Execution>, String> {
-        self.begin_traced(start, Some(stored), handler, None)
-    }
-
-    fn begin_traced(
+    fn begin(
         &self,
         start: AttemptStart,
         stored: Option<&StoredJournal>,
@@ -145,7 +132,7 @@ impl Remote for RemoteService {
         let first =
             later.find(|entry| !entry.as_ref().is_ok_and(|entry| entry.code().is_notification())).transpose()?;
         if let Some(pinned) = first.and_then(|first| self.pinned_by(&first)) {
-            return pinned.begin_traced(start, Some(stored), handler, span);
+            return pinned.begin(start, Some(stored), handler, span);
         }
         let loaded = start.journal.len();
         let weight = start.weight.clone();
@@ -206,7 +193,7 @@ impl RemoteService {
     fn pinned_by(&self, first: &JournalRow) -> Option<&Self> {
         let pin = ProtocolPin::of(&first.message())?;
         // The flow may have begun on a node that already knew a later registration.
-        let is_outdated = self.edition < Some(pin.edition);
+        let is_outdated = self.edition < pin.edition;
         self.others.iter().find(|other| other.protocol == pin.protocol && (other.is_supported || is_outdated))
     }
 
@@ -263,7 +250,7 @@ impl RemoteService {
             self.hold_time,
             &start.journal,
         );
-        attempt.pin = self.edition.map(|edition| ProtocolPin { protocol: self.protocol, edition });
+        attempt.pin = Some(ProtocolPin { protocol: self.protocol, edition: self.edition });
         PreparedAttempt { attempt, exchange, events }
     }
 

@@ -117,7 +117,7 @@ impl MockDeployment {
             "services": [{ "name": "Cart", "ty": "VIRTUAL_OBJECT", "handlers": [{ "name": "add" }] }],
         });
         let mut manifest = Manifest::parse(manifest.to_string().as_bytes()).unwrap();
-        manifest.edition = Some(10);
+        manifest.edition = 10;
         let caller = CallerSettings {
             reach: Reach { loopback: true, private: false },
             identity: None,
@@ -147,7 +147,7 @@ impl MockDeployment {
             idempotency_key: None,
             weight: Weight::default(),
         };
-        self.service.remote().unwrap().begin(start, 0)
+        self.service.remote().unwrap().begin(start, None, 0, None).unwrap()
     }
 
     async fn request(&mut self) -> OpenRequest {

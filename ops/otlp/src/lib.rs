@@ -13,7 +13,6 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use abide_engine::config::Tracing;
-use abide_host::format::LogFormat;
 use abide_host::trace::{SpanQueue, Tracer};
 use abide_model::id::NodeId;
 use opentelemetry::{InstrumentationScope, KeyValue};
@@ -78,13 +77,7 @@ impl Exporter {
     ///
     /// # Errors
     /// Fails if the operating system refuses the thread or its runtime.
-    pub fn start(
-        mut self,
-        cluster: &str,
-        node: NodeId,
-        version: &'static str,
-        format: LogFormat,
-    ) -> io::Result<(Tracer, ExportThread)> {
+    pub fn start(mut self, cluster: &str, node: NodeId, version: &'static str) -> io::Result<(Tracer, ExportThread)> {
         let resource = Resource::builder_empty()
             .with_service_name("abide")
             .with_attributes([
@@ -100,7 +93,7 @@ impl Exporter {
         let scope = InstrumentationScope::builder("abide").with_version(version).build();
         let queue =
             Arc::new(SpanQueue::new(self.settings.queue_spans_max).with_batch_spans_max(self.settings.batch_spans_max));
-        let tracer = Tracer::new(self.settings.sampler, Arc::clone(&queue), format);
+        let tracer = Tracer::new(self.settings.sampler, Arc::clone(&queue));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (running, ended) = mpsc::channel();
         let thread = ExportThread { queue: Arc::clone(&queue), ended: Mutex::new(ended) };

@@ -9,7 +9,6 @@ use abide_model::command::{
 use abide_model::effect::Work;
 use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::id::{ActivationId, InvocationId, ObjectId};
-use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_sdk::__private::EntrySource;
 use bytes::Bytes;
@@ -186,7 +185,7 @@ impl Ready {
             Err(TurnError::Failed(failure)) => TurnEnd::without_effects(Outcome::failure(failure)),
             Err(TurnError::Broken(fault)) => return Err(fault),
         };
-        end.outcome = authorize::with_owner(env, service, handler, request, &self.fields, end.outcome);
+        end.outcome = authorize::with_owner(service, handler, request, &self.fields, end.outcome);
         Ok(end)
     }
 
@@ -222,7 +221,7 @@ impl Ready {
             Err(TurnError::Broken(fault)) => return Err(fault),
         };
         self.instance = Some(instance);
-        Ok(authorize::with_owner(env, service, handler, request, &self.fields, outcome))
+        Ok(authorize::with_owner(service, handler, request, &self.fields, outcome))
     }
 
     fn take_instance(&mut self, service: &BoundService) -> Result<LoadedInstance, AttemptFault> {
@@ -356,7 +355,7 @@ impl<P: Port> Activation<P> {
                     id: invoke.id.clone(),
                     accept: Some(invoke),
                     activation: ready.activation.0,
-                    base: self.env.settings.format.level().has(level::ERASURE).then_some(ready.version),
+                    base: Some(ready.version),
                     changes: Vec::new(),
                     sends: Vec::new(),
                     outcome: Some(outcome),

@@ -6,7 +6,6 @@ use std::fmt::Display;
 use abide_model::command::{Access, Invoke, Next};
 use abide_model::error::NOT_A_TURN;
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::limits::{REPEATED_ARGUMENT_BYTES_MAX, TURN_BYTES_MAX};
 use abide_model::protocol::{
     Code, Failure, Notification, NotificationId, NotificationResult, OneWayCall, Output, OutputResult, RawMessage,
@@ -152,9 +151,7 @@ impl<'a, P: Port> TurnDraft<'a, P> {
             result: callee.id().map(|id| NotificationResult::InvocationId(id.to_string())),
         };
         self.results.push(RawMessage::new(Code::CALL_INVOCATION_ID, &notification));
-        if self.turn.env.settings.format.level().has(level::ORDERED_CANCELS) {
-            callee.earlier_cancels = u32::try_from(self.messages.cancels.len()).unwrap_or(u32::MAX);
-        }
+        callee.earlier_cancels = u32::try_from(self.messages.cancels.len()).unwrap_or(u32::MAX);
         self.messages.sends.push(*callee);
         self.check_count()
     }

@@ -1,10 +1,9 @@
 //! Ends an attempt that has done nothing wrong, so that the next one can start elsewhere or later.
 
 use abide_model::command::{AttemptFailed, Body, Next};
-use abide_model::handover::{AttemptYield, DrainingAttempt, InterruptReason, OpenSteps};
+use abide_model::handover::{AttemptYield, DrainingAttempt, OpenSteps};
 use abide_model::hold::{Hold, HoldCause};
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::level::{self, FeatureLevel};
 use abide_model::protocol::Failure;
 use abide_model::table::InvocationRow;
 use abide_sdk::attempt::STEP_FAILURES_METADATA;
@@ -59,18 +58,9 @@ impl AttemptRef {
     }
 
     /// Returns the request that ends the attempt after [`super::HostEvent::Finish`].
-    pub(crate) fn give_way(&self, level: FeatureLevel, interrupted: Option<OpenSteps>) -> HostRequest {
-        if level.has(level::HANDOVERS) {
-            return self.request(Body::Yield(Box::new(AttemptYield {
-                attempt: self.as_draining(),
-                term: self.term,
-                interrupted,
-            })));
-        }
-        match &interrupted {
-            Some(steps) => self.restart(&InterruptReason::Stopped.sentence(Some(steps)), 0),
-            None => self.restart("interrupted between two steps, because its node stopped", 0),
-        }
+    pub(crate) fn give_way(&self, interrupted: Option<OpenSteps>) -> HostRequest {
+        let yielded = AttemptYield { attempt: self.as_draining(), term: self.term, interrupted };
+        self.request(Body::Yield(Box::new(yielded)))
     }
 
     /// Returns the request that starts the next attempt after `delay_ms`. It does not count for the retry policy.

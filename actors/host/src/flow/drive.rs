@@ -7,12 +7,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use abide_model::command::{Append, AttemptFailed, Body, FlowMessage, HandlerForm, Next, Outcome, OutcomeKind};
-use abide_model::error::{BUILD_TOO_OLD, JOURNAL_MISMATCH};
+use abide_model::error::JOURNAL_MISMATCH;
 use abide_model::handover::{DrainMode, InterruptReason, InterruptedSteps, OpenSteps};
 use abide_model::hold::{CodePhase, Hold};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::index::IndexDefinition;
-use abide_model::level;
 use abide_model::protocol::{Code, Failure, PLACE_METADATA, RawMessage, STACK_METADATA, SetState, Suspension};
 use abide_model::protocol::{End, Output, OutputResult};
 use abide_model::quota::{JOURNAL_ENTRY_OVERHEAD_BYTES, Quotas, journal_entry_bytes};
@@ -193,7 +192,7 @@ impl<P: Port> AttemptTask<P> {
                 let _ = take_caller_read();
                 let polled = poll(slot, &self.env, &mut idle_timer, &mut halt, &mut review, cx);
                 if let Some(owner) = self.owner.as_mut().filter(|_| take_caller_read()) {
-                    owner.note_caller_read(&self.env);
+                    owner.note_caller_read();
                 }
                 if polled.is_pending() && !self.is_remote {
                     silence.poll(slot, &self.env, cx);
@@ -206,7 +205,7 @@ impl<P: Port> AttemptTask<P> {
                 PollOutcome::Gone => return,
                 PollOutcome::Yielded(interrupted) => {
                     self.log_interruption(interrupted.as_ref());
-                    let request = slot.reference.give_way(self.env.settings.format.level(), interrupted);
+                    let request = slot.reference.give_way(interrupted);
                     submit_with_retries(&self.env, request, alive).await;
                     return;
                 }
@@ -343,7 +342,7 @@ impl<P: Port> AttemptTask<P> {
             // A stored command is progress: the machine counts failures from there.
             self.failures = 0;
         }
-        let parts = match parts(resolved, self.env.settings.format.sizes()) {
+        let parts = match parts(resolved) {
             Ok(parts) => parts,
             Err(failure) => return Appended::Failed(failure, Some(self.without_retry())),
         };
@@ -433,8 +432,7 @@ impl<P: Port> AttemptTask<P> {
 
     fn append_of(&self, messages: Vec<FlowMessage>, seen: u32) -> Append {
         // The current code decides, so a flow on a kept version cannot create duplicates.
-        let is_checked = messages.iter().any(|message| message.code() == Code::SET_STATE)
-            && self.env.settings.format.level().has(level::TRANSACTIONS);
+        let is_checked = messages.iter().any(|message| message.code() == Code::SET_STATE);
         let service = is_checked.then(|| self.env.service(&self.service)).flatten();
         let mut unique = service.map(|service| service.unique.clone()).unwrap_or_default();
         unique.retain(|index| messages.iter().any(|message| is_chosen_value(message, index)));
@@ -563,13 +561,10 @@ fn has_effect(code: Code) -> bool {
     !matches!(code, Code::GET_EAGER_STATE | Code::GET_EAGER_STATE_KEYS | Code::OUTPUT | Code::END)
 }
 
-/// Classifies the failure of an attempt. A feature level that is not in force counts like missing code: the flow waits
-/// for the upgrade and keeps its retries.
+/// Classifies the failure of an attempt.
 fn fault_of(failure: Failure) -> AttemptFault {
     if failure.code == u32::from(JOURNAL_MISMATCH.0) {
         AttemptFault::mismatch(failure)
-    } else if failure.has_code(BUILD_TOO_OLD) {
-        AttemptFault::missing(failure)
     } else {
         AttemptFault::error(failure)
     }

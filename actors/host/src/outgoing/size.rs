@@ -2,7 +2,7 @@
 //! the limit.
 
 use abide_model::error::TOO_LARGE;
-use abide_model::limits::{NAME_BYTES_MAX, RESULT_BYTES_MAX, SizeLimits};
+use abide_model::limits::{NAME_BYTES_MAX, RESULT_BYTES_MAX, STATE_NAME_BYTES_MAX, STATE_VALUE_BYTES_MAX};
 use abide_model::protocol::{
     Code, CompletePromise, Failure, Output, OutputResult, PromiseCommand, PromiseResult, ProposeRunCompletion,
     RawMessage, RunResult, SetState, StateKeyCommand,
@@ -12,18 +12,18 @@ use abide_model::protocol::{
 ///
 /// # Errors
 /// A failure with code 413 that names the limit.
-pub(super) fn check(message: &RawMessage, sizes: &SizeLimits) -> Result<(), Failure> {
+pub(super) fn check(message: &RawMessage) -> Result<(), Failure> {
     if message.payload.len() <= NAME_BYTES_MAX {
         return Ok(());
     }
-    let field_name = |name: &[u8]| at_most("the name of a state field", name.len(), sizes.state_name);
-    let promise_name = |name: &str| at_most("the name of a promise", name.len(), sizes.state_name);
+    let field_name = |name: &[u8]| at_most("the name of a state field", name.len(), STATE_NAME_BYTES_MAX);
+    let promise_name = |name: &str| at_most("the name of a promise", name.len(), STATE_NAME_BYTES_MAX);
     match message.code {
         Code::SET_STATE => {
             let Ok(SetState { key, value, .. }) = message.decode() else { return Ok(()) };
             field_name(&key)?;
             let bytes = value.map_or(0, |value| value.content.len());
-            at_most(format_args!("state field `{}`", String::from_utf8_lossy(&key)), bytes, sizes.state_value)
+            at_most(format_args!("state field `{}`", String::from_utf8_lossy(&key)), bytes, STATE_VALUE_BYTES_MAX)
         }
         Code::GET_LAZY_STATE | Code::CLEAR_STATE => {
             message.decode().map_or(Ok(()), |command: StateKeyCommand| field_name(&command.key))
@@ -35,9 +35,8 @@ pub(super) fn check(message: &RawMessage, sizes: &SizeLimits) -> Result<(), Fail
             let Ok(CompletePromise { key, result, .. }) = message.decode() else { return Ok(()) };
             promise_name(&key)?;
             let Some(PromiseResult::Value(value)) = result else { return Ok(()) };
-            at_most(format_args!("promise `{key}`"), value.content.len(), sizes.state_value)
+            at_most(format_args!("promise `{key}`"), value.content.len(), STATE_VALUE_BYTES_MAX)
         }
-        // Older formats limit these results only by the size of their command.
         Code::PROPOSE_RUN_COMPLETION => match message.decode() {
             Ok(ProposeRunCompletion { result: Some(RunResult::Value(value)), .. }) => {
                 at_most("the result of a step", value.len(), RESULT_BYTES_MAX)

@@ -5,19 +5,12 @@ use abide_model::limits::NAME_BYTES_MAX;
 use abide_model::protocol::{Failure, Header};
 use abide_model::timer::NAME_HEADER;
 
-use crate::format::LogFormat;
-
-/// Returns whether a send with these headers sets a timer. The SDK adds the name last.
-pub(crate) fn is_named(headers: &[Header]) -> bool {
-    headers.last().is_some_and(|header| header.key == NAME_HEADER)
-}
-
+/// Removes the header that names a timer, and returns its value. The SDK adds that header last.
 pub(super) fn take_name(headers: &mut Vec<Header>) -> Option<String> {
-    if is_named(headers) { headers.pop().map(|header| header.value) } else { None }
+    headers.pop_if(|header| header.key == NAME_HEADER).map(|header| header.value)
 }
 
-pub(super) fn set_name(format: &LogFormat, invoke: &mut Invoke, name: String) -> Result<(), Failure> {
-    format.check_named_timers()?;
+pub(super) fn set_name(invoke: &mut Invoke, name: String) -> Result<(), Failure> {
     if name.len() > NAME_BYTES_MAX {
         return Err(Failure::new(400, format!("the name of a timer has at most {NAME_BYTES_MAX} bytes")));
     }

@@ -196,21 +196,6 @@ fn flow_without_its_code_waits_and_its_failures_do_not_count() {
     assert_eq!(bench.port.world().invocations[&flow].work.failures, 0);
 }
 
-#[test]
-fn flow_that_needs_a_higher_feature_level_waits_and_keeps_its_retries() {
-    let bench = Bench::new(HostSettings { retry: RetryPolicy::attempts(1), ..HostSettings::default() });
-    bench.host.handle().format().set_features(11);
-    let flow = id("level", 1);
-    bench.start(flow, GREETER, None, "limited", "");
-    eventually("it waits", || bench.status(flow) == Some(Status::Resting));
-    let failure = bench.port.world().invocations[&flow].failure.clone().expect("a recorded failure");
-    assert!(failure.message.contains("upgrade them first"), "{}", failure.message);
-    assert_eq!(bench.port.world().invocations[&flow].work.failures, 0);
-    bench.host.handle().format().set_features(12);
-    bench.port.act(|world| world.retry(flow));
-    eventually("it requests the permit", || bench.journal(flow).contains(&Code::ACQUIRE));
-}
-
 /// Missing code is not a failure of the handler.
 #[test]
 fn unbound_service_is_retried_without_counting() {

@@ -14,7 +14,7 @@ use abide_sdk::service::{
     Executable, Fields, FlowFuture, HandlerDescriptor, HandlerResult, Instance, Kind, Options, Payload, Registry,
     ServiceDescriptor,
 };
-use abide_sdk::{Entity, Flow, Handlers, Limit, NoError, Object, Read, Service, StateError, StepError, Turn};
+use abide_sdk::{Entity, Flow, Handlers, NoError, Object, Read, Service, StateError, StepError, Turn};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -272,7 +272,6 @@ impl Handlers for Greeter {
             handler("ask", Access::Shared, Form::Flow),
             handler("lost", Access::Shared, Form::Flow),
             handler("block", Access::Shared, Form::Turn),
-            handler("limited", Access::Shared, Form::Flow),
             handler("block_in_step", Access::Shared, Form::Flow),
             handler("await_in_step", Access::Shared, Form::Flow),
         ]
@@ -292,7 +291,7 @@ impl Handlers for Greeter {
     }
 
     /// `steps` runs two steps around a sleep, and may panic at the end. `ask` adds to the object
-    /// named by its argument. `lost` runs a step and calls an unbound service. `limited` waits for a permit.
+    /// named by its argument. `lost` runs a step and calls an unbound service.
     fn flow<'a>(
         &'a mut self,
         handler: usize,
@@ -302,13 +301,10 @@ impl Handlers for Greeter {
         let id = cx.id();
         let failed = |error: &dyn std::fmt::Display| Failure::new(500, error.to_string());
         Box::pin(async move {
-            if handler == 6 {
-                cx.acquire(Limit::concurrency("desk", 1)).await.map_err(|error| failed(&error))?;
-            }
-            if matches!(handler, 7 | 8) {
+            if matches!(handler, 6 | 7) {
                 let step = cx.run("wait", || async move {
                     ran(id, "wait");
-                    if handler == 7 {
+                    if handler == 6 {
                         block(id);
                     }
                     while runs(id, "unblocked") == 0 {

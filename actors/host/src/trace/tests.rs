@@ -7,9 +7,7 @@ use super::*;
 use crate::random::SeededRandom;
 
 fn tracer(ratio: f64, parent_based: bool) -> Tracer {
-    let format = LogFormat::default();
-    format.set_features(11);
-    Tracer::new(Sampler { ratio, parent_based }, Arc::new(SpanQueue::new(4)), format)
+    Tracer::new(Sampler { ratio, parent_based }, Arc::new(SpanQueue::new(4)))
 }
 
 fn parent(trace: u128, sampled: bool) -> Vec<Header> {
@@ -58,13 +56,6 @@ fn sampler_with_a_parent_follows_it_if_parent_based() {
     {
         assert_eq!(trace(&request(&tracer(ratio, parent_based), parent(5, flag))), expected);
     }
-}
-
-#[test]
-fn tracer_before_level_11_samples_nothing() {
-    let tracer = tracer(1.0, true);
-    tracer.format.set_features(10);
-    assert_eq!(request(&tracer, parent(5, true)).headers, parent(5, true));
 }
 
 #[test]

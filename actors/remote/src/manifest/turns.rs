@@ -3,16 +3,7 @@
 use abide_model::command::{Access, Form};
 use abide_model::protocol::TURN_METADATA;
 
-use super::{Manifest, ManifestError, ManifestHandler, ManifestOptions, ManifestService, invalid};
-
-impl Manifest {
-    /// Makes every handler a flow.
-    pub fn disable_turns(&mut self) {
-        for service in &mut self.services {
-            service.turns = Some(Vec::new());
-        }
-    }
-}
+use super::{ManifestError, ManifestHandler, ManifestOptions, ManifestService, invalid};
 
 impl ManifestOptions {
     fn turn(&self) -> Option<&str> {
@@ -56,7 +47,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::Defaults;
+    use crate::{Defaults, Manifest};
 
     fn workflow(of_run: Value) -> Manifest {
         let handlers = json!([
@@ -77,15 +68,13 @@ mod tests {
     }
 
     #[test]
-    fn form_follows_feature_level_then_operator_then_handler_then_service() {
+    fn form_follows_operator_then_handler_then_service() {
         let mut manifest = workflow(json!({}));
         assert_eq!(manifest.check_terms(), Ok(()));
         assert_eq!(turns(&manifest), ["status"]);
         let chosen = Some(TurnHandlers { names: vec!["approve".into()] });
         manifest.apply_overrides(&[ServiceOverrides { service: "Order".into(), turns: chosen, ..Default::default() }]);
         assert_eq!(turns(&manifest), ["approve"]);
-        manifest.disable_turns();
-        assert!(turns(&manifest).is_empty());
     }
 
     #[test]
