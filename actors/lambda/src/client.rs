@@ -6,7 +6,7 @@ use abide_model::causes::with_causes;
 use abide_model::protocol::credentials::MASK;
 use abide_model::text;
 use abide_remote::function::InvokeError;
-use abide_tls::Authorities;
+use abide_tls::{Authorities, ConnectionSettings, HttpsClient, https_client};
 use aws_config::meta::region::RegionProviderChain;
 use aws_config::profile::ProfileFileRegionProvider;
 use aws_config::{BehaviorVersion, Region, SdkConfig};
@@ -19,10 +19,6 @@ use bytes::Bytes;
 use http::response::Parts;
 use http::{Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::task::spawn_blocking;
@@ -43,7 +39,7 @@ const RESULT_BYTES_MAX: usize = 7 << 20;
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 pub(crate) struct LambdaClient {
-    http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    http: HttpsClient<Full<Bytes>>,
     /// Replaces the URL of Lambda in all regions.
     endpoint: Option<String>,
     credentials: CredentialCache,
@@ -67,16 +63,12 @@ impl LambdaClient {
             Authorities::system()
                 .map_err(|_| failed("this system has no certificate authorities, which Lambda needs"))?
         };
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIME));
-        tcp.set_keepalive(Some(KEEPALIVE_TIME));
-        let connector = HttpsConnectorBuilder::new().with_tls_config(authorities.client().with_no_client_auth());
-        let http = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_TIME)
-            .build(connector.https_or_http().enable_http1().wrap_connector(tcp));
+        let connections = ConnectionSettings {
+            connect_timeout: Some(CONNECT_TIME),
+            keepalive: Some(KEEPALIVE_TIME),
+            idle_timeout: IDLE_TIME,
+        };
+        let http = https_client(authorities.client().with_no_client_auth(), connections);
         Ok(Self { http, endpoint, credentials: CredentialCache::new(config, external_id) })
     }
 

@@ -1,4 +1,6 @@
-//! Loads certificates, and the certificate authorities that a TLS connection trusts.
+//! Loads certificates, and the certificate authorities that a TLS connection trusts. Creates HTTPS clients.
+
+mod client;
 
 use std::io;
 use std::path::Path;
@@ -7,6 +9,8 @@ use rustls::client::WantsClientCert;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
+
+pub use client::{ConnectionSettings, HttpsClient, https_client};
 
 /// The reason why a file yields no certificates. The caller names the file or its setting.
 #[derive(Debug, thiserror::Error)]

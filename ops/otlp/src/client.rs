@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use abide_tls::{ConnectionSettings, HttpsClient, https_client};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -12,10 +13,6 @@ use http::header::CONTENT_ENCODING;
 use http::uri::Scheme;
 use http::{HeaderValue, Request, Response};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use opentelemetry_http::{HttpClient, HttpError};
 use prost::Message as _;
 
@@ -43,7 +40,7 @@ pub(crate) struct PartialSuccess {
 
 #[derive(Clone, Debug)]
 pub(crate) struct CollectorClient {
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    client: HttpsClient<Full<Bytes>>,
     timeout: Duration,
     uses_gzip: bool,
     last_error: Arc<Mutex<Option<String>>>,
@@ -53,13 +50,8 @@ pub(crate) struct CollectorClient {
 impl CollectorClient {
     pub(crate) fn new(settings: &ExportSettings) -> Result<Self, String> {
         let tls = tls::client_config(&settings.certificates, settings.url.scheme() == Some(&Scheme::HTTPS))?;
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
-        let client = Client::builder(TokioExecutor::new()).build(connector.enable_http1().wrap_connector(tcp));
         Ok(Self {
-            client,
+            client: https_client(tls, ConnectionSettings::default()),
             timeout: settings.timeout,
             uses_gzip: settings.uses_gzip,
             last_error: Arc::default(),

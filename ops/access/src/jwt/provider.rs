@@ -4,14 +4,10 @@ use std::time::Duration;
 
 use abide_engine::config;
 use abide_model::causes::with_causes;
-use abide_tls::Authorities;
+use abide_tls::{Authorities, ConnectionSettings, HttpsClient, https_client};
 use bytes::Bytes;
 use http::{Request, header, request};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::{Mutex, Semaphore};
@@ -41,7 +37,7 @@ pub(super) struct ProviderEndpoints {
 
 pub(super) struct Provider {
     issuer: String,
-    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    client: HttpsClient<Full<Bytes>>,
     /// The result of the last discovery, and the time until which it is reused.
     discovered: Mutex<Option<(Result<ProviderEndpoints, String>, Instant)>>,
     pub(super) exchanges: Semaphore,
@@ -50,11 +46,11 @@ pub(super) struct Provider {
 impl Provider {
     pub(super) fn new(settings: &config::Jwt) -> Result<Self, JwtSetupError> {
         let tls = authorities(settings)?.client().with_no_client_auth();
-        let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+        // Requests are rare, so an idle connection would usually be closed before its next use.
+        let connections = ConnectionSettings { idle_timeout: Duration::ZERO, ..ConnectionSettings::default() };
         Ok(Self {
             issuer: settings.issuer.clone(),
-            // Requests are rare, so an idle connection would usually be closed before its next use.
-            client: Client::builder(TokioExecutor::new()).pool_max_idle_per_host(0).build(connector),
+            client: https_client(tls, connections),
             discovered: Mutex::default(),
             exchanges: Semaphore::new(EXCHANGES_MAX),
         })

@@ -7,16 +7,12 @@ use std::time::Duration;
 use abide_engine::check::{CheckError, CheckSource, EXPORT_PAGE_BYTES_MAX, ExportIndex, ExportPage};
 use abide_model::causes::with_causes;
 use abide_model::id::PartitionId;
-use abide_tls::Authorities;
+use abide_tls::{Authorities, ConnectionSettings, HttpsClient, https_client};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
 use tokio::runtime::Handle;
 
 use super::flags::CheckFlags;
@@ -70,9 +66,8 @@ impl ClusterSource {
             };
             CheckError::Source(format!("{}: {error}{advice}", admin.base))
         };
-        let mut index: ExportIndex = serde_json::from_slice(&admin.get("/export").map_err(explain)?)
+        let index: ExportIndex = serde_json::from_slice(&admin.get("/export").map_err(explain)?)
             .map_err(|error| CheckError::Source(format!("{} is not the admin API of Abide: {error}", admin.base)))?;
-        index.nodes = index.nodes.or_else(|| admin.count_nodes());
         Ok(Self { admin, index })
     }
 
@@ -117,7 +112,7 @@ impl CheckSource for ClusterSource {
 struct AdminClient {
     base: String,
     token: Option<String>,
-    http: Client<HttpsConnector<HttpConnector>, Empty<Bytes>>,
+    http: HttpsClient<Empty<Bytes>>,
     runtime: Handle,
 }
 
@@ -132,24 +127,14 @@ impl AdminClient {
             Authorities::default()
         };
         let tls = trusted.client().with_no_client_auth();
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        let connector =
-            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp);
+        let connections =
+            ConnectionSettings { connect_timeout: Some(CONNECT_TIMEOUT), ..ConnectionSettings::default() };
         Ok(Self {
             base: flags.source.trim_end_matches('/').to_owned(),
             token: flags.token.clone(),
-            http: Client::builder(TokioExecutor::new()).build(connector),
+            http: https_client(tls, connections),
             runtime: runtime.clone(),
         })
-    }
-
-    /// Counts the nodes of a release whose `/export` does not. Without a count, the check assumes several nodes.
-    fn count_nodes(&self) -> Option<usize> {
-        let cluster: serde_json::Value = serde_json::from_slice(&self.get("/cluster").ok()?).ok()?;
-        Some(cluster["nodes"].as_array()?.iter().filter(|node| node["state"] != "removed").count())
     }
 
     /// Blocks until the whole body of a 200 has arrived.

@@ -2,14 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use abide_tls::{Authorities, NoSystemAuthorities};
+use abide_tls::{Authorities, ConnectionSettings, HttpsClient, NoSystemAuthorities, https_client};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::{Uri, http::uri::Scheme};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::{TokioExecutor, TokioTimer},
-};
 use object_store::{
     ClientConfigKey, ClientOptions,
     client::{
@@ -52,18 +47,15 @@ impl Connector {
 
 impl object_store::client::HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(connect_timeout(options).unwrap_or(CONNECT_TIMEOUT)));
-
+        let connections = ConnectionSettings {
+            connect_timeout: Some(connect_timeout(options).unwrap_or(CONNECT_TIMEOUT)),
+            keepalive: None,
+            idle_timeout: IDLE_TIMEOUT,
+        };
         let none = Authorities::default();
         let tls = (*self.authorities).as_ref().unwrap_or(&none).client().with_no_client_auth();
-        let https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
+        let client = https_client(tls, connections);
 
-        let mut builder = Client::builder(TokioExecutor::new());
-        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
-        let client = builder.build(https.wrap_connector(tcp));
         let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
         Ok(HttpClient::new(Transport { client, connector: self.clone(), allows_http }))
     }
@@ -80,7 +72,7 @@ fn is_tls(uri: &Uri) -> bool {
 
 #[derive(Debug)]
 struct Transport {
-    client: Client<HttpsConnector<HttpConnector>, HttpRequestBody>,
+    client: HttpsClient<HttpRequestBody>,
     connector: Connector,
     allows_http: bool,
 }
