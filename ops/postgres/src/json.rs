@@ -50,11 +50,7 @@ impl JsonbEncoder {
 }
 
 fn binary(bytes: &[u8]) -> String {
-    let mut json = String::from("{\"$binary\":\"");
-    for byte in bytes {
-        let _ = write!(json, "{byte:02x}");
-    }
-    json + "\"}"
+    format!(r#"{{"$binary":"{}"}}"#, hex::encode(bytes))
 }
 
 /// Replaces U+0000 and unpaired surrogates in valid JSON. Returns `None` if it exceeds a limit.
