@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use abide_model::backoff::Backoff;
 use tokio::time::Instant;
 
 use crate::random;
@@ -11,10 +12,16 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// Maximum backoff. It bounds the delay before uploads resume after the store recovers.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct StoreBackoff {
-    failures: u32,
+    pauses: Backoff,
     until: Option<Instant>,
+}
+
+impl Default for StoreBackoff {
+    fn default() -> Self {
+        Self { pauses: Backoff::new(PAUSE, PAUSE_MAX), until: None }
+    }
 }
 
 impl StoreBackoff {
@@ -28,9 +35,7 @@ impl StoreBackoff {
 
     /// Doubles the backoff. Jitter shortens it by up to half, so nodes do not retry together.
     pub(super) fn failed(&mut self, now: Instant) {
-        let full = PAUSE.saturating_mul(1 << self.failures.min(10)).min(PAUSE_MAX);
-        self.failures += 1;
-        let half = full / 2;
+        let half = self.pauses.next_pause() / 2;
         let drawn = random::u64() % (u64::try_from(half.as_millis()).unwrap_or(u64::MAX) + 1);
         self.until = Some(now + half + Duration::from_millis(drawn));
     }

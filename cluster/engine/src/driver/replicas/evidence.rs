@@ -33,22 +33,13 @@ fn write(folder: &Path, rows: &Export, entries: &[LogEntry]) -> io::Result<()> {
         let Some((last, _)) = page.last() else { break };
         after = Some(last.clone());
         for (key, value) in &page {
-            writeln!(out, "{} {}", hex(key), hex(value))?;
+            writeln!(out, "{} {}", hex::encode(key), hex::encode(value))?;
         }
     }
     out.flush()?;
     let mut out = BufWriter::new(File::create(folder.join("entries.txt"))?);
     for entry in entries {
-        writeln!(out, "{} {} {:?} {}", entry.index, entry.term, entry.kind, hex(&entry.data))?;
+        writeln!(out, "{} {} {:?} {}", entry.index, entry.term, entry.kind, hex::encode(&entry.data))?;
     }
     out.flush()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write as _;
-    let mut text = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
 }

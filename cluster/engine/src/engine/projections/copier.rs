@@ -84,12 +84,13 @@ pub(super) struct PartitionCopier<'a> {
     refused: Option<String>,
     /// `None` if the sink has set no rows aside.
     retry_at: Option<Instant>,
-    retry_pause: Duration,
+    row_retries: Backoff,
 }
 
 impl<'a> PartitionCopier<'a> {
     pub(super) fn new(node: &'a Projections, projection: &'a LocalProjection, partition: PartitionId) -> Self {
-        Self { node, projection, partition, known: None, refused: None, retry_at: None, retry_pause: BATCH_INTERVAL }
+        let row_retries = Backoff::new(2 * BATCH_INTERVAL, ROW_RETRY_MAX);
+        Self { node, projection, partition, known: None, refused: None, retry_at: None, row_retries }
     }
 
     pub(super) async fn run(mut self) {
@@ -268,9 +269,13 @@ impl<'a> PartitionCopier<'a> {
         let items = node.reader.read_local(partition, move |view| retry::look_up(view, &service, rows)).await?;
         batch.retried = items.iter().map(retry::address).collect();
         let outcome = self.write(known, batch, items).await?;
-        let is_refused = outcome == BatchOutcome::Partial;
-        self.retry_pause = if is_refused { (self.retry_pause * 2).min(ROW_RETRY_MAX) } else { BATCH_INTERVAL };
-        self.retry_at = Some(Instant::now() + self.retry_pause);
+        let pause = if outcome == BatchOutcome::Partial {
+            self.row_retries.next_pause()
+        } else {
+            self.row_retries.reset();
+            BATCH_INTERVAL
+        };
+        self.retry_at = Some(Instant::now() + pause);
         Ok(outcome)
     }
 

@@ -20,7 +20,8 @@ impl Projections {
     /// Runs beside the copiers, because a long query can hold a view.
     pub(super) async fn update_views(&self, projection: &LocalProjection) {
         projection.contacts.notified().await;
-        let mut pause = RECHECK_INTERVAL;
+        // The first failure starts a backoff, which grows until it reaches the usual interval.
+        let mut retries = None;
         loop {
             if let Some(origin) = self.feeds.origin().ok().filter(|_| projection.needs_view_check()) {
                 let error = match within(CALL_TIMEOUT, projection.sink.update_views(&origin, &projection.lineage)).await
@@ -30,11 +31,11 @@ impl Projections {
                     _ => None,
                 };
                 if error.is_some() && projection.view_failure().is_none() {
-                    pause = BATCH_INTERVAL;
+                    retries = Some(Backoff::new(2 * BATCH_INTERVAL, RECHECK_INTERVAL));
                 }
                 projection.note_views(error);
             }
-            pause = (pause * 2).min(RECHECK_INTERVAL);
+            let pause = retries.as_mut().map_or(RECHECK_INTERVAL, Backoff::next_pause);
             let _ = timeout(pause, projection.contacts.notified()).await;
         }
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use abide_host::Refusal;
+use abide_model::backoff::Backoff;
 use abide_model::id::{Millis, PartitionId};
 use tokio::time::Instant;
 
@@ -38,8 +39,8 @@ pub(super) struct LeaderSearch<'a> {
     /// The start of the latest try.
     tried_at: Instant,
     failed: Option<FailedRoute>,
-    /// The current backoff for an overloaded leader.
-    backoff: Duration,
+    /// The pauses for an overloaded leader.
+    backoff: Backoff,
 }
 
 /// The route that failed last. Any other route is tried without a delay.
@@ -55,7 +56,8 @@ impl<'a> LeaderSearch<'a> {
         #[cfg(feature = "testing")]
         let waits = router.0.broken_rules.alter_waits(waits);
         let now = Instant::now();
-        Self { router, partition, waits, lost_at: now, tried_at: now, failed: None, backoff: PAUSE }
+        let backoff = Backoff::new(2 * PAUSE, BUSY_PAUSE_MAX);
+        Self { router, partition, waits, lost_at: now, tried_at: now, failed: None, backoff }
     }
 
     /// Continues the search of a request whose first try began before this search existed.
@@ -119,10 +121,10 @@ impl<'a> LeaderSearch<'a> {
                 if self.waits {
                     self.lost_at = now;
                 }
-                self.backoff = (self.backoff * 2).min(BUSY_PAUSE_MAX);
+                let pause = self.backoff.next_pause();
                 // Jitter keeps these requests from returning together.
-                let jitter = Duration::from_millis(random::u64() % (Millis::of(self.backoff) / 2));
-                self.failed = Some(FailedRoute { route, retry_at: now + self.backoff / 2 + jitter });
+                let jitter = Duration::from_millis(random::u64() % (Millis::of(pause) / 2));
+                self.failed = Some(FailedRoute { route, retry_at: now + pause / 2 + jitter });
                 return None;
             }
             result => return Some(result),
