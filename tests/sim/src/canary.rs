@@ -10,8 +10,6 @@ pub enum Canary {
     Rule(Rule),
     /// The network alters forwarded requests.
     Wire(WireCanary),
-    /// An old replica answers the scans of a feed.
-    StaleFeeds,
 
     // In `monitor::disks`.
     SkipFsync,
@@ -137,7 +135,6 @@ const NAMES: &[(&str, Canary)] = &[
     ("lose-index-changes", Canary::LoseIndexChanges),
     ("ignore-position", Canary::IgnorePosition),
     ("omit-pass-start", Canary::OmitPassStart),
-    ("feeds-are-fresh", Canary::StaleFeeds),
     ("skip-sweep", Canary::SkipSweep),
     ("lose-trims", Canary::LoseTrims),
     ("kill-prepared", Canary::KillPrepared),

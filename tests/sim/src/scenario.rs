@@ -352,7 +352,7 @@ impl Scenario {
             ..single
         };
         match canary {
-            Canary::Rule(rule) => quiet.aim_at_rule(rule),
+            Canary::Rule(rule) => quiet.aim_at_rule(seed, rule),
             Canary::Wire(WireCanary::EarlyAcks) => Self { activities: &[Pay], ..cluster },
             // Only a node without a replica polls for changes.
             Canary::Wire(WireCanary::LostChanges) => {
@@ -368,7 +368,6 @@ impl Scenario {
             Canary::IgnorePosition | Canary::SkipSweep | Canary::LoseTrims => {
                 Self { projects: true, worker_count: 0, think_ms: 50, storm_ms: 5_000, calm_ms: 10_000, ..single }
             }
-            Canary::StaleFeeds => Self::aim(seed, Canary::SkipSweep),
             Canary::OmitPassStart => Self {
                 partition_count: 1,
                 skew_ms: abide_model::limits::FEED_MARK_RETENTION_MS,
@@ -439,7 +438,7 @@ impl Scenario {
         Self { reuses: ALWAYS, reuse_kinds, ..retries }
     }
 
-    fn aim_at_rule(self, rule: Rule) -> Self {
+    fn aim_at_rule(self, seed: u64, rule: Rule) -> Self {
         use RequestKind::{Message, Relayed, Turn};
         let joining = Self { state_bytes: 1 << 20, storm_ms: 0, client_count: 2, ..self };
         let slow_join = Self { link_bytes_per_ms: 500, settles: false, ..joining };
@@ -450,6 +449,7 @@ impl Scenario {
             Rule::OrdersHaveTerms => {
                 Self { swing: ALWAYS, client_count: 8, think_ms: 200, workflows: 0, kinds: &[Relayed], ..self }
             }
+            Rule::FeedsAreFresh => Self::aim(seed, Canary::SkipSweep),
             Rule::StatesAreNew => joining,
             Rule::LoadsEnd => Self { cut_snapshot: ALWAYS, ..slow_join },
             Rule::LogsWait => Self {
@@ -533,10 +533,8 @@ impl Scenario {
             plan.build = Build::Old.fingerprint();
             plan.partition_builds = if moves.runs_one_build { PartitionBuilds::One } else { PartitionBuilds::Mixed };
         }
-        match self.canary {
-            Some(Canary::Rule(rule)) => plan.broken = Some(rule),
-            Some(Canary::StaleFeeds) => plan.allow_stale_feeds(),
-            _ => {}
+        if let Some(Canary::Rule(rule)) = self.canary {
+            plan.broken = Some(rule);
         }
     }
 }

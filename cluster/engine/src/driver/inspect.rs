@@ -29,10 +29,6 @@ pub(crate) trait Probe: Send + Sync {
     fn keeps(&self, _: Rule) -> bool {
         true
     }
-    /// Returns whether a replica that lacks committed changes answers the scans of a feed.
-    fn has_stale_feeds(&self) -> bool {
-        false
-    }
 }
 
 /// Reads the applied tables of the local replicas.

@@ -1,8 +1,6 @@
 //! Rules of the driver and the engine that the simulator can break to test its own checks.
-//!
-//! [`Rule`] is released and exhaustive, so a new canary needs a method of `Probe` instead of a variant.
 
-/// A rule without which a request runs twice, runs too early or never ends.
+/// A rule without which a request runs twice, runs too early, misses a change or never ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
     /// A retried call joins the active one instead of being proposed again.
@@ -32,11 +30,13 @@ pub enum Rule {
     RunsAnswer,
     /// Other calls of a workflow's run are refused.
     RunsHaveOneCaller,
+    /// Only a replica that has all committed changes answers the scans of a feed.
+    FeedsAreFresh,
 }
 
 impl Rule {
     /// Every rule.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::CopiesJoin,
         Self::OrdersHaveTerms,
         Self::StatesAreNew,
@@ -50,6 +50,7 @@ impl Rule {
         Self::WaitsLast,
         Self::RunsAnswer,
         Self::RunsHaveOneCaller,
+        Self::FeedsAreFresh,
     ];
 
     /// Returns the rule's name on the simulator's command line.
@@ -69,6 +70,7 @@ impl Rule {
             Self::WaitsLast => "waits-last",
             Self::RunsAnswer => "runs-answer",
             Self::RunsHaveOneCaller => "runs-have-one-caller",
+            Self::FeedsAreFresh => "feeds-are-fresh",
         }
     }
 }

@@ -111,7 +111,6 @@ pub struct ClusterPlan {
     pub leader_patience: Duration,
     /// A rule that the nodes break.
     pub broken: Option<Rule>,
-    has_stale_feeds: bool,
     retention: Retention,
     /// Time after which an idle object leaves memory.
     #[doc(hidden)]
@@ -162,7 +161,6 @@ impl ClusterPlan {
             block: Duration::ZERO,
             leader_patience: LEADER_PATIENCE,
             broken: None,
-            has_stale_feeds: false,
             retention: Retention::from(&crate::config::Retention::default()),
             idle: abide_host::HostSettings::default().idle,
             expiry_pause_ms: 0,
@@ -171,12 +169,6 @@ impl ClusterPlan {
             backups: None,
             restored_level: None,
         }
-    }
-
-    /// Lets a replica that lacks committed changes answer the scans of a feed. The simulator uses it as a canary.
-    #[doc(hidden)]
-    pub fn allow_stale_feeds(&mut self) {
-        self.has_stale_feeds = true;
     }
 }
 
@@ -217,11 +209,7 @@ impl SimulatedCluster {
                 running: RefCell::default(),
                 random: RefCell::new(ChaCha8Rng::seed_from_u64(plan.seed)),
                 boots: std::cell::Cell::new(0),
-                probe: FaultProbe {
-                    broken: plan.broken,
-                    has_stale_feeds: plan.has_stale_feeds,
-                    ..FaultProbe::default()
-                },
+                probe: FaultProbe { broken: plan.broken, ..FaultProbe::default() },
                 plan,
             };
             let cluster = Self(Rc::new(inner));
@@ -496,7 +484,6 @@ pub enum NoAnswer {
 #[derive(Clone, Default)]
 struct FaultProbe {
     broken: Option<Rule>,
-    has_stale_feeds: bool,
     /// Messages between partitions are lost.
     loses: Arc<AtomicBool>,
     /// Counts messages with entries that every replica would reject.
@@ -507,10 +494,6 @@ struct FaultProbe {
 impl Probe for FaultProbe {
     fn keeps(&self, rule: Rule) -> bool {
         self.broken != Some(rule)
-    }
-
-    fn has_stale_feeds(&self) -> bool {
-        self.has_stale_feeds
     }
 
     fn effect(&self, effect: &Effect) {

@@ -16,7 +16,7 @@ impl Engine {
 
 impl RequestRouter {
     pub(in crate::engine) fn has_stale_feeds(&self) -> bool {
-        self.0.broken_rules.0.get().is_some_and(|probe| probe.has_stale_feeds())
+        self.0.broken_rules.breaks(Rule::FeedsAreFresh)
     }
 }
 
