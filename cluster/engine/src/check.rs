@@ -109,20 +109,16 @@ pub struct ExportIndex {
     /// The code of the node that answered. A snapshot has none.
     code: Option<BuildCode>,
     /// The ids of the indexes that this code declares.
-    #[serde(default)]
     declared_indexes: BTreeSet<u64>,
-    /// The number of nodes that have not been removed. Earlier releases omit it, and the fields below.
+    /// The number of nodes that have not been removed. `None` for a snapshot.
     pub nodes: Option<usize>,
     /// Identifies the program of the node that answered.
     fingerprint: Option<u64>,
     /// Whether a running node has another program.
-    #[serde(default)]
     has_other_builds: bool,
     /// Whether no failover can return a partition to the running build. A pinned node can.
-    #[serde(default)]
     switches_once: bool,
     /// The columns of that node's projections, by type.
-    #[serde(default)]
     columns: BTreeMap<String, SinkColumns>,
 }
 

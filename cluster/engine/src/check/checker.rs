@@ -14,10 +14,6 @@ use super::tally::Tally;
 use super::{CheckError, CheckReport, ExportIndex, ExportPage, NewBuild, Rollback};
 use super::{interfaces, leftovers, rollback, state, work};
 
-const RUN_ONE_BUILD: &str = "on this cluster, old code can meet state that the new build has written, and `unknown` \
-    risks do not fail the check. To switch each partition only once, give all nodes the same file, unpin the leaders, \
-    and run `abide cluster config set partition_builds one`";
-
 pub(super) struct Checker<'a> {
     build: &'a NewBuild,
     index: &'a ExportIndex,
@@ -119,18 +115,13 @@ impl<'a> Checker<'a> {
             findings.extend(of_overlap.map(|risk| risk.finding.clone()));
         }
 
-        // Snapshots describe neither the running code nor the cluster.
-        let can_fail_back =
-            self.running.code.is_some() && self.index.has_rolling_deploys() && !self.index.switches_once;
-        let advice = (can_fail_back && risks.iter().any(Risk::depends_on_failback)).then(|| RUN_ONE_BUILD.to_owned());
-
         findings.sort_by(|one, other| one.service.cmp(&other.service));
         let mut risks: Vec<_> = risks.into_iter().map(|risk| risk.finding).collect();
         risks.sort_by(|one, other| one.service.cmp(&other.service));
         leftovers::add_notes(self.running.code, new, &findings, &mut notes);
         notes.extend(self.indexes.notes(&stored_indexes));
         notes.sort_by(|one, other| one.service.cmp(&other.service));
-        CheckReport { findings, notes, rollback: Rollback::new(risks), advice, read }
+        CheckReport { findings, notes, rollback: Rollback::new(risks), read }
     }
 }
 

@@ -29,8 +29,7 @@ pub(super) struct RunningBuild<'a> {
 pub(super) struct BuildCode {
     pub(super) current: Vec<ServiceCode>,
     pub(super) kept: Vec<ServiceCode>,
-    /// Earlier releases omit it.
-    pub(super) public_indexes: Option<Vec<PublicIndex>>,
+    pub(super) public_indexes: Vec<PublicIndex>,
 }
 
 impl BuildCode {
@@ -42,7 +41,7 @@ impl BuildCode {
         Self {
             current: registry.bound().map(|service| ServiceCode::of(&**service)).collect(),
             kept: registry.bound_kept().map(|service| ServiceCode::of(&**service)).collect(),
-            public_indexes: Some(indexes.collect()),
+            public_indexes: indexes.collect(),
         }
     }
 
@@ -72,7 +71,7 @@ pub(super) struct ServiceCode {
     /// Empty for code without versions.
     pub(super) version: String,
     pub(super) state: Shape,
-    /// `None` for a service, and from earlier releases.
+    /// `None` for a service.
     pub(super) storage: Option<StorageCode>,
     pub(super) handlers: Vec<HandlerCode>,
 }
@@ -156,7 +155,6 @@ pub(super) struct HandlerCode {
     pub(super) name: String,
     pub(super) is_flow: bool,
     pub(super) is_shared: bool,
-    #[serde(default)]
     pub(super) is_anonymous: bool,
     pub(super) argument: Shape,
     /// The calls of context methods in the text of a flow.

@@ -1,6 +1,4 @@
 //! Compares the parts of two builds that other programs query: public indexes, anonymous reads and projected columns.
-//!
-//! Earlier releases do not publish their public indexes and columns, so those are not compared.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +24,6 @@ pub(super) struct PublicIndex {
     kinds: Vec<i32>,
     require: Option<String>,
     has_authorize: bool,
-    #[serde(default)]
     is_anonymous: bool,
 }
 
@@ -44,7 +41,7 @@ impl PublicIndex {
     }
 
     fn find_in<'a>(&self, build: &'a BuildCode) -> Option<&'a Self> {
-        build.public_indexes.iter().flatten().find(|other| other.service == self.service && other.name == self.name)
+        build.public_indexes.iter().find(|other| other.service == self.service && other.name == self.name)
     }
 
     fn describe_change(&self, build: &BuildCode) -> Option<String> {
@@ -70,16 +67,16 @@ impl PublicIndex {
 /// Returns a finding for each public index whose callers would notice the deploy.
 pub(super) fn changed_indexes(running: &BuildCode, new: &BuildCode) -> Vec<Finding> {
     let remedy = "keep the index and add another one; or accept this finding once its callers are ready";
-    let served = running.public_indexes.iter().flatten();
+    let served = running.public_indexes.iter();
     served.filter_map(|old| Some(old.finding(Changed, &old.describe_change(new)?, remedy))).collect()
 }
 
 /// Returns a note for each index that the deploy opens to outside callers.
 pub(super) fn published_indexes(running: &BuildCode, new: &BuildCode) -> Vec<Finding> {
-    let is_added = |index: &&PublicIndex| running.public_indexes.is_some() && index.find_in(running).is_none();
+    let is_added = |index: &&PublicIndex| index.find_in(running).is_none();
     let message = "the ingress will serve this index to outside callers";
     let remedy = "restrict it with `require` or `authorize`, unless all of them may list its objects";
-    new.public_indexes.iter().flatten().filter(is_added).map(|index| index.finding(Indexed, message, remedy)).collect()
+    new.public_indexes.iter().filter(is_added).map(|index| index.finding(Indexed, message, remedy)).collect()
 }
 
 /// Returns a finding for each handler that visitors can call in only one of the builds.

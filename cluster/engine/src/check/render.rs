@@ -25,9 +25,6 @@ impl CheckReport {
     }
 
     fn write_verdicts(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        if let Some(advice) = &self.advice {
-            writeln!(f, "Advice: {advice}.\n")?;
-        }
         let read = &self.read;
         writeln!(
             f,

@@ -13,9 +13,6 @@ pub struct CheckReport {
     pub notes: Vec<Finding>,
     /// Whether the running build can take over again.
     pub rollback: Rollback,
-    /// A change of the cluster's settings that would make this deploy safer.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub advice: Option<String>,
     /// The amount that was checked.
     pub read: ReadCounts,
 }

@@ -20,12 +20,12 @@ const TWO_RELEASES: &str = "use two releases: first one that reads the new form 
     does; accept this risk for the first";
 const USE_LATER: &str = "start to use it only once you will not roll back; until then, a rollback is safe";
 const STOP_USE_FIRST: &str = "stop using it in one release, then remove it in the next and accept this risk";
-const MIGRATE_AT_ONCE: &str = "accept this risk if the value moves to a field of another name, the cluster has \
-    level 14 and migrated objects may wait for the new build; otherwise stop all nodes for the deploy";
+const MIGRATE_AT_ONCE: &str = "accept this risk if the value moves to a field of another name and \
+    migrated objects may wait for the new build; otherwise stop all nodes for the deploy";
 const DELETED_FIELD: &str =
     "the new build deletes this field, so the running build cannot serve an object that the new one has written";
 const RETIRE_FIRST: &str = "to remove a field, take it out of the struct one release before its data; or \
-    accept this risk if the cluster has level 14 and these objects may wait for the new build";
+    accept this risk if these objects may wait for the new build";
 const COMPARE_TYPES: &str = "compare the two types yourself, and accept this risk if they have the same JSON; a \
     difference can also lose data during a rolling deploy";
 const KEEP_NAME: &str = "if it was renamed, keep the stored name with serde's `rename`; otherwise accept this risk";
@@ -65,13 +65,6 @@ impl Risk {
     pub(super) fn fails_rolling_deploy(&self, switches_once: bool) -> bool {
         let last_period = if switches_once { Overlap } else { AfterFailback };
         self.period <= last_period && self.finding.kind != Unknown
-    }
-
-    /// Returns whether the risk is smaller if no failover can return a partition to the running build. An unknown risk
-    /// of the overlap may hide one of a failback.
-    pub(super) fn depends_on_failback(&self) -> bool {
-        let is_unknown_type = self.finding.kind == Unknown && !self.finding.service.is_empty();
-        self.period == AfterFailback || (self.period == Overlap && is_unknown_type)
     }
 
     fn of_failback(finding: Finding) -> Self {

@@ -231,7 +231,7 @@ fn unusable_source_or_flag_exits_with_2() {
     let serve = |router| serve_mock(&runtime, router);
     let earlier_release = serve(Router::new());
     assert_unchecked(check_json::<old::Meter>(&earlier_release, &[]), "first deploy the unchanged application");
-    let index = async || r#"{"partitions":1,"deployed":[],"code":null}"#;
+    let index = async || export_index().to_string();
     let empty_pages = serve(Router::new().route("/export", get(index)).route("/export/0", get(async || "")));
     assert_unchecked(check_json::<old::Meter>(&empty_pages, &[]), "incomplete");
 
@@ -254,32 +254,26 @@ fn identical_program_passes_require_rollback_only_with_the_same_bindings() {
     runtime.block_on(node.stop());
 }
 
+/// Returns the answer to `GET /export` of one node without code.
+fn export_index() -> serde_json::Value {
+    json!({
+        "partitions": 1, "nodes": 1, "deployed": [], "code": null, "declared_indexes": [], "has_other_builds": false,
+        "switches_once": false, "columns": {},
+    })
+}
+
 /// A page with only `is_last`.
 const LAST_PAGE: &[u8] = &[15 << 3, 1];
-
-#[test]
-fn release_without_a_node_count_is_a_cluster_unless_it_lists_one_node() {
-    const INDEX: &str = r#"{"partitions":1,"deployed":[],"code":{"kept":[],"current":[
-        {"name":"Gone","kind":"service","version":"","state":"unit","handlers":[]}]}}"#;
-    let runtime = Runtime::new().unwrap();
-    for (cluster, expected) in [
-        (r#"{"nodes":[{"state":"active"},{"state":"removed"}]}"#, 0),
-        (r#"{"nodes":[{"state":"active"},{"state":"draining"}]}"#, 1),
-        ("", 1),
-    ] {
-        let export = Router::new().route("/export", get(async || INDEX)).route("/export/0", get(async || LAST_PAGE));
-        let url = serve_mock(&runtime, export.route("/cluster", get(async move || cluster)));
-        let (code, report) = check_json::<old::Meter>(&url, &[]);
-        assert_eq!(code, expected, "{cluster}: {report}");
-    }
-}
 
 #[test]
 fn cluster_with_different_programs_has_an_unknown_risk() {
     let runtime = Runtime::new().unwrap();
     for has_other_builds in [false, true] {
-        let code = r#""partitions":1,"nodes":3,"deployed":[],"code":{"kept":[],"current":[]}"#;
-        let index = format!(r#"{{{code},"has_other_builds":{has_other_builds}}}"#);
+        let mut index = export_index();
+        index["nodes"] = json!(3);
+        index["code"] = json!({ "kept": [], "current": [], "public_indexes": [] });
+        index["has_other_builds"] = json!(has_other_builds);
+        let index = index.to_string();
         let export = Router::new().route("/export", get(async move || index));
         let url = serve_mock(&runtime, export.route("/export/0", get(async || LAST_PAGE)));
         let (code, report) = check_json::<old::Meter>(&url, &[]);
@@ -290,11 +284,11 @@ fn cluster_with_different_programs_has_an_unknown_risk() {
 
 #[test]
 fn dead_letter_of_a_record_without_a_key_is_no_finding() {
-    const INDEX: &str = r#"{"partitions":1,"nodes":1,"deployed":[],"code":null}"#;
     // A page with a dead letter (kind 4) for `Meter/set`, whose target is exclusive and has no key.
     const PAGE: &[u8] = b"\x1a\x12\x08\x04\x1a\x0e\x0a\x05Meter\x12\x03set\x20\x01\x78\x01";
     let runtime = Runtime::new().unwrap();
-    let export = Router::new().route("/export", get(async || INDEX)).route("/export/0", get(async || PAGE));
+    let index = async || export_index().to_string();
+    let export = Router::new().route("/export", get(index)).route("/export/0", get(async || PAGE));
     let (code, report) = check_json::<old::Meter>(&serve_mock(&runtime, export), &[]);
     assert_eq!((code, &report["findings"]), (0, &json!([])), "{report}");
     assert_ne!(report["read"]["dead_letters"], 0);

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
 use abide::prelude::*;
-use abide::testing::cluster::{ClusterPlan, PartitionBuilds};
 use abide::testing::{Verdict, World};
 use abide::{Log, Map, Registry};
 
@@ -184,21 +183,4 @@ fn risks_on_a_cluster_fail_the_deploy_unless_they_are_unknown_or_only_add_code()
         assert!(unchanged.is_safe() && unchanged.rollback.verdict == Verdict::Unknown, "{unchanged}");
         assert_eq!(ids(&trio.check(0, Registry::builder().build()).await.findings), ["rollback:Shop"]);
     });
-}
-
-#[test]
-fn unknown_risk_that_passes_recommends_one_build_only_to_a_mixed_cluster() {
-    let shop = || Registry::builder().bind::<old::Shop>().build();
-    for (builds, is_recommended) in [(PartitionBuilds::Mixed, true), (PartitionBuilds::One, false)] {
-        let mut plan = ClusterPlan::new(shop(), 1);
-        plan.build = 1;
-        plan.partition_builds = builds;
-
-        Trio::run_planned(plan, async |trio| {
-            trio.advance(2 * crate::SECOND).await;
-            let report = trio.check(0, shop()).await;
-            assert!(report.is_safe() && report.rollback.verdict == Verdict::Unknown, "{report}");
-            assert_eq!(report.to_string().contains("set partition_builds one"), is_recommended, "{report}");
-        });
-    }
 }
