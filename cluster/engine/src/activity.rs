@@ -116,7 +116,7 @@ struct RecentState {
     last_refusal: String,
 }
 
-/// The last 5 minutes of one handler, as sent between nodes. Older builds use tag 5 for the latency of HTTP requests.
+/// The last 5 minutes of one handler, as sent between nodes. Tag 5 is reserved.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct HandlerActivity {
     #[prost(string, tag = "1")]
@@ -137,7 +137,7 @@ pub(crate) struct HandlerActivity {
     pub(crate) last_failure: String,
     #[prost(uint64, tag = "8")]
     pub(crate) last_failure_at: u64,
-    /// The failures in each slot that were faults. Older builds send none; see [`HandlerActivity::faults`].
+    /// The failures in each slot that were faults.
     #[prost(uint32, repeated, tag = "9")]
     pub(crate) faulted: Vec<u32>,
     #[prost(uint32, repeated, tag = "10")]
@@ -145,7 +145,7 @@ pub(crate) struct HandlerActivity {
     /// The start of the message of a recent failure that was no fault.
     #[prost(string, tag = "11")]
     pub(crate) last_refusal: String,
-    /// Cancelled invocations in each slot. Older builds send none.
+    /// Cancelled invocations in each slot.
     #[prost(uint32, repeated, tag = "12")]
     pub(crate) cancelled: Vec<u32>,
 }
@@ -432,19 +432,13 @@ impl Recent {
 }
 
 impl HandlerActivity {
-    /// Returns the faults in each slot. An older build does not tell them from refusals, so all its failures count.
-    pub(crate) fn faults(&self) -> &[u32] {
-        if self.faulted.is_empty() { &self.failed } else { &self.faulted }
-    }
-
     /// Adds another node's statistics. Other builds may report lists of different lengths.
     pub(crate) fn add(&mut self, other: &Self) {
         let sum = |all: &mut Vec<u32>, more: &[u32]| {
             all.resize(all.len().max(more.len()), 0);
             all.iter_mut().zip(more).for_each(|(all, more)| *all = all.saturating_add(*more));
         };
-        self.faulted = self.faults().to_vec();
-        sum(&mut self.faulted, other.faults());
+        sum(&mut self.faulted, &other.faulted);
         sum(&mut self.failed_attempts, &other.failed_attempts);
         sum(&mut self.ended, &other.ended);
         sum(&mut self.cancelled, &other.cancelled);
@@ -460,7 +454,6 @@ impl HandlerActivity {
     }
 
     pub(crate) fn document(self) -> Document {
-        let faults = self.faults().to_vec();
         let latencies = Latencies::from_classes(self.latencies);
         Document {
             slot_ms: FINE_MS,
@@ -468,7 +461,7 @@ impl HandlerActivity {
             answered_p99_ms: latencies.quantile_ms(0.99),
             ended: self.ended,
             failed: self.failed,
-            faults,
+            faults: self.faulted,
             failed_attempts: self.failed_attempts,
         }
     }
@@ -505,7 +498,7 @@ mod tests {
         }
         let report = activity.report().remove(0);
         let sum = |slots: &[u32]| slots.iter().sum::<u32>();
-        assert_eq!([sum(&report.ended), sum(&report.failed), sum(report.faults())], [4, 3, 2]);
+        assert_eq!([sum(&report.ended), sum(&report.failed), sum(&report.faulted)], [4, 3, 2]);
         assert_eq!(report.last_failure, "timed out");
         assert_eq!(sum(&report.cancelled), 1);
 

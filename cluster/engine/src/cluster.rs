@@ -31,6 +31,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
+use abide_model::codec;
 use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
 use abide_model::level::FeatureLevel;
 use abide_placement::Wanted;
@@ -360,9 +361,18 @@ impl Cluster {
         Arc::clone(&self.0.wanted.read().unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// Returns the feature level in force. The cluster's row rises only while all nodes run, so in old data it can be
+    /// below the floor.
     #[must_use]
     pub fn level(&self) -> FeatureLevel {
-        FeatureLevel(self.wanted().cluster.features)
+        FeatureLevel(self.wanted().cluster.features.max(codec::FLOOR.into()))
+    }
+
+    /// Returns whether this node has the meta tables. A node that still founds or joins its cluster lacks them, and a
+    /// test world has no meta group.
+    #[must_use]
+    pub fn has_meta_tables(&self) -> bool {
+        !self.wanted().nodes.is_empty()
     }
 
     pub fn set_wanted(&self, wanted: Wanted) {

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use abide_model::level;
 use abide_model::table::DeploymentRow;
 use abide_placement::Wanted;
 use abide_remote::function::{FunctionTarget, is_arn};
@@ -37,15 +36,13 @@ struct PublishedDeployment {
     services: Vec<Arc<dyn Executable>>,
 }
 
-/// The services of a deployment are rebuilt when any of these values changes.
+/// The services of a deployment are rebuilt when either value changes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Edition {
     /// The number of its registration.
     revision: u64,
     /// The count of later changes.
     changes: u64,
-    /// The cluster's feature level.
-    features: u32,
 }
 
 impl DeploymentPublisher {
@@ -91,8 +88,7 @@ impl DeploymentPublisher {
     pub(crate) fn publish(&self, wanted: &Wanted) -> bool {
         self.0.caller.rules.set(&wanted.scope_rules);
         let mut known = self.0.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let features = wanted.cluster.features;
-        let edition = |row: &DeploymentRow| Edition { revision: row.revision, changes: row.changes, features };
+        let edition = |row: &DeploymentRow| Edition { revision: row.revision, changes: row.changes };
         let now = wanted.deployments.iter().map(|(id, row)| (id, edition(row)));
         if known.iter().map(|(id, known)| (id, known.edition)).eq(now) {
             return false;
@@ -100,10 +96,9 @@ impl DeploymentPublisher {
         self.0.endpoints.lock().unwrap_or_else(PoisonError::into_inner).retain(|it| it.endpoint.strong_count() > 0);
         known.retain(|id, known| wanted.deployments.get(id).is_some_and(|row| edition(row) == known.edition));
         for (id, row) in &wanted.deployments {
-            known.entry(id.clone()).or_insert_with(|| PublishedDeployment {
-                edition: edition(row),
-                services: self.services(id, row, edition(row)),
-            });
+            known
+                .entry(id.clone())
+                .or_insert_with(|| PublishedDeployment { edition: edition(row), services: self.services(id, row) });
         }
         let mut by_revision: Vec<_> = known.values().collect();
         by_revision.sort_by_key(|known| std::cmp::Reverse(known.edition));
@@ -116,15 +111,11 @@ impl DeploymentPublisher {
         true
     }
 
-    fn services(&self, id: &str, row: &DeploymentRow, edition: Edition) -> Vec<Arc<dyn Executable>> {
+    fn services(&self, id: &str, row: &DeploymentRow) -> Vec<Arc<dyn Executable>> {
         let made = || {
             let mut manifest = Manifest::parse(&row.manifest).map_err(|error| error.to_string())?;
             manifest.apply_overrides(&row.overrides);
-            manifest.edition =
-                (edition.features >= u32::from(level::KEPT_PROTOCOLS)).then_some((row.revision << 32) | row.changes);
-            if edition.features < u32::from(level::DEPLOYED_TURNS) {
-                manifest.disable_turns();
-            }
+            manifest.edition = Some((row.revision << 32) | row.changes);
             let endpoint = self.endpoint(row, Some(&manifest));
             let endpoint = Arc::new(endpoint.map_err(|error| error.to_string())?);
             let published = PublishedEndpoint { deployment: id.to_owned(), endpoint: Arc::downgrade(&endpoint) };

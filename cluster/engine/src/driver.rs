@@ -224,7 +224,6 @@ impl Driver {
         if is_alone && cluster.wanted().nodes.is_empty() {
             for driver in drivers {
                 driver.replicas.raise_features(level)?;
-                driver.host.handle().format().set_features(level);
             }
         }
         Ok(())

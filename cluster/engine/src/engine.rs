@@ -47,8 +47,6 @@ mod order;
 mod projections;
 mod read;
 mod relay;
-#[cfg(feature = "testing")]
-mod released;
 pub(crate) mod replay;
 mod resolve;
 mod restore;
@@ -81,7 +79,6 @@ use abide_model::effect::Answer;
 use abide_model::error::UNSUPPORTED;
 use abide_model::hold::CodeSite;
 use abide_model::id::{AwakeableId, InvocationId, Millis, NodeId, ObjectId, PartitionId, PartitionKey};
-use abide_model::level;
 use abide_model::protocol::{Failure, SignalId, SignalResult, caller};
 use abide_sdk::service::Kind;
 use abide_sdk::{Registry, UnknownTarget};
@@ -219,7 +216,6 @@ impl Engine {
             router.clone(),
             inspection.clone(),
             limits.clone(),
-            schedules.clone(),
             indexes.clone(),
             projections.clone(),
             registry.clone(),
@@ -344,7 +340,6 @@ impl Engine {
         &self.0.authorizer
     }
 
-    /// Returns the deployments. The released method `deployments` has taken the obvious name.
     #[must_use]
     pub fn deployed(&self) -> &Deployments {
         &self.0.deployments
@@ -487,9 +482,7 @@ impl Engine {
         }
         let host = self.0.router.host();
         // No caller can repeat a send. If this build reads its argument, a leader that cannot must wait for other code.
-        if host.format().level().has(level::CODE_MARKS)
-            && invoke.target.as_ref().is_some_and(|target| target.part.is_none())
-        {
+        if invoke.target.as_ref().is_some_and(|target| target.part.is_none()) {
             let argument = NewArgument::of(&code, index, &invoke);
             let is_readable = match thread {
                 DecodingThread::Side => argument.is_readable(host.containment()).await,
@@ -637,13 +630,12 @@ impl Engine {
         self.queue_edit(object, edit.encode_to_vec().into(), kind)
     }
 
-    /// Like [`Engine::edit`], for the result of `migrate`. From level 14 on, it may set unique fields.
+    /// Like [`Engine::edit`], for the result of `migrate`. It may set unique fields.
     ///
     /// # Errors
     /// As for [`Engine::edit`].
     pub fn migrate(&self, object: ObjectId, edit: &StateEdit) -> Result<(InvocationId, Pending), EngineError> {
-        let is_migration = self.cluster().level().has(level::STATE_READERS);
-        let input = [edit.encode_to_vec(), MigrationMark { is_migration }.encode_to_vec()].concat();
+        let input = [edit.encode_to_vec(), MigrationMark { is_migration: true }.encode_to_vec()].concat();
         self.queue_edit(object, input.into(), EditKind::Change)
     }
 
@@ -678,7 +670,6 @@ impl Engine {
             state_ttl_ms: descriptor.and_then(|descriptor| descriptor.options.state_ttl).map_or(0, Millis::of),
             ..Invoke::default()
         };
-        self.0.router.host().format().check(&invoke).map_err(|error| Refusal::Invalid(error.into()))?;
         Ok((id, self.0.router.invoke(self.0.router.partition(id), Form::Edit, invoke)?))
     }
 
@@ -725,7 +716,7 @@ impl Engine {
     /// Makes another node finish its requests before its removal, and waits for that up to `timeout`.
     ///
     /// # Errors
-    /// Fails if the node is unreachable, or its build does not know the request.
+    /// Fails if the node is unreachable.
     #[boxed]
     pub async fn request_leave(&self, node: NodeId, timeout: Duration) -> Result<(), EngineError> {
         self.0.router.request(node, PeerRequest::Leave(true), timeout).await?;
@@ -764,13 +755,12 @@ impl Engine {
         let admitted = admit(&*executable, index, &options, request, self.0.retention, self.clock(), random::u128);
         let (id, mut invoke) = admitted.map_err(|error| EngineError::invalid(error.to_string()))?;
         RequestStage::Received { is_send: one_way }.log(id, invoke.target.as_ref());
-        self.0.router.host().format().check(&invoke).map_err(|error| Refusal::Invalid(error.into()))?;
         authorize::check_claims(&invoke.headers)?;
         if !self.0.router.host().format().peer_rules().is_empty() {
             self.0.authorizer.apply_peer_rules(&mut invoke)?;
         }
         if executable.descriptor().authorizes(Some(index)) {
-            self.0.authorizer.mark(&mut invoke)?;
+            authorize::mark(&mut invoke);
         }
         if !one_way
             && let Err(refusal) = self.0.router.host().containment().holds().admit(|| CodeSite::of_invoke(&invoke))

@@ -203,7 +203,7 @@ impl Headless {
         Self::founded_at(registry, abide_model::codec::features()).await
     }
 
-    /// Like [`Headless::founded`], for a cluster that stays at the feature level `features`.
+    /// Like [`Headless::founded`], for a cluster whose row stays at the feature level `features`.
     pub async fn founded_at(registry: Registry, features: u32) -> Self {
         let settings = DriverSettings { meta: true, ..settings(4, 1 << 20) };
         let headless = Self::start_driver(registry, MemLog::new(), MemState::new(), settings, |_| {});
@@ -216,12 +216,10 @@ impl Headless {
             ..NodeInfo::default()
         };
         let mut changes = engine.cluster().changes();
-        join::found(engine, "cl_test", engine.partitions(), info, 3, join::PartitionBuilds::Mixed).await.unwrap();
+        join::found(engine, "cl_test", engine.partitions(), info, 3, join::PartitionBuilds::Unset).await.unwrap();
         while !engine.cluster().is_alone() {
             changes.changed().await.unwrap();
         }
-        // The driver passes the feature level to the handlers only after it has published the tables.
-        headless.host.handle().format().set_features(features);
         headless
     }
 
@@ -236,7 +234,6 @@ impl Headless {
         while !headless.engine.cluster().is_alone() {
             changes.changed().await.unwrap();
         }
-        headless.host.handle().format().set_features(abide_model::codec::features());
         headless
     }
 

@@ -55,7 +55,8 @@
 //!
 //! # Upgrades
 //!
-//! A newer build writes entries in the format that the oldest node can read.
+//! A newer build writes entries at the level of the previous release ([`abide_model::codec::FLOOR`]) until all nodes offer
+//! its own. Older releases cannot connect, so the floor applies even while the cluster's row has a lower level.
 //!
 //! A leader that lacks a flow's code delegates the attempt to a node that has it. The code runs there, and its commands go
 //! through the leader's log (decision 0009). If no node has the code, the flow waits, and operators can see why.

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use abide::testing::cluster::SimulatedCluster;
+use abide_engine::cluster::ReadyScope;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -99,7 +100,9 @@ impl LastingFailure<'_> {
     }
 
     fn is_ready(&self, place: usize) -> bool {
-        self.cluster.known(place).is_some_and(|view| view.check_ready(self.scenario.partition_count).is_ok())
+        self.cluster
+            .known(place)
+            .is_some_and(|view| view.check_readiness(self.scenario.partition_count, ReadyScope::All).is_ok())
     }
 }
 

@@ -21,14 +21,10 @@ const TIERS: [(u64, u64); 2] = [(FINE_MS, SLOTS_MAX), (COARSE_MS, HISTORY.as_sec
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SlotCounts {
     pub(super) ended: u64,
-    /// Older builds send none.
-    #[serde(default)]
     pub(super) cancelled: u64,
     pub(super) failed: u64,
-    /// The failures that were no faults. Older builds send none, so all their failures count as faults.
-    #[serde(default)]
+    /// The failures that were no faults.
     pub(super) refused: u64,
-    #[serde(default)]
     pub(super) failed_attempts: u64,
     pub(super) latencies: Latencies,
 }

@@ -417,10 +417,10 @@ mod tests {
         let entry = |input_bytes: usize, count: usize| {
             let invoke = Box::new(Invoke { input: vec![b'x'; input_bytes].into(), ..Invoke::default() });
             let commands = vec![Command::new(Body::Invoke(invoke)); count];
-            let data = codec::encode_as(codec::LEVEL_14, &Entry { commands, proposed_at: 1, ..Entry::default() });
+            let data = codec::encode_as(codec::FLOOR, &Entry { commands, proposed_at: 1, ..Entry::default() });
             SavedEntry { term: 1, data }
         };
-        let compressed = SavedEntry { term: 1, data: [&[codec::LEVEL_14][..], &[0; 5_000]].concat().into() };
+        let compressed = SavedEntry { term: 1, data: [&[codec::FLOOR][..], &[0; 5_000]].concat().into() };
         assert!(is_worth_compressing(&[entry(300, 1)]));
         assert!(is_worth_compressing(&[entry(300, 64), entry(100, 64), SavedEntry::default(), compressed.clone()]));
         assert!(!is_worth_compressing(&[entry(150, 64), entry(300, 2)]));
@@ -436,7 +436,7 @@ mod tests {
         ];
         let meta = |action| MetaCommand::new(MetaAction::Access(AccessCommand { action: Some(action) }));
         let commands = actions.map(|action| Command::new(Body::Meta(meta(action)))).into();
-        let data = codec::encode_as(codec::LEVEL_14, &Entry { commands, ..Entry::default() });
+        let data = codec::encode_as(codec::FLOOR, &Entry { commands, ..Entry::default() });
         let has_key = |data: &[u8]| data.windows(key.len()).any(|window| window == key);
         assert!(has_key(&data));
         let saved = saved(PartitionId::META, LogEntry { index: 1, term: 1, kind: EntryKind::Normal, data });

@@ -151,7 +151,7 @@ impl Archive {
             log_time: *log_time,
             state_hash: *state_hash,
             node_id: u64::from(self.0.cluster.node().0),
-            features: self.0.cluster.wanted().cluster.features,
+            features: self.0.cluster.level().0,
             // Use the time of day, because the store's clock and other nodes are compared with it.
             created_at: *taken_at,
             cut: *cut,

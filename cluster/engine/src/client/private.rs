@@ -7,7 +7,7 @@
 //! | untyped, with a name from a path parameter or the query of the program's route | refused | refused |
 //! | untyped otherwise | reachable | reachable |
 //!
-//! The last row is how released programs call their private handlers. Such a name may still come from a request's
+//! The last row is how programs call their private handlers. Such a name may still come from a request's
 //! body, or from a path that the program splits itself. The node cannot tell it from a fixed name, so it warns once.
 
 use std::sync::Once;

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
-use abide_model::level;
 use abide_model::setting::{SNAPSHOT_INTERVAL, SNAPSHOT_KEEP, SNAPSHOT_WINDOW};
 use abide_placement::Wanted;
 use abide_storage::StorageError;
@@ -34,10 +33,7 @@ pub fn snapshot_interval(wanted: &Wanted, window: Duration) -> Duration {
 fn postponement(wanted: &Wanted, window: Duration) -> Option<Duration> {
     // Many kept snapshots would hold erased data for weeks if they were hours apart.
     let keeps_few = wanted.number(&SNAPSHOT_KEEP) <= SNAPSHOT_KEEP.number(None);
-    let is_allowed = !window.is_zero()
-        && keeps_few
-        && !wanted.settings.contains_key(SNAPSHOT_INTERVAL.name)
-        && wanted.cluster.features >= level::POSTPONED_CUTS.into();
+    let is_allowed = !window.is_zero() && keeps_few && !wanted.settings.contains_key(SNAPSHOT_INTERVAL.name);
     is_allowed.then(|| (window / CUTS_PER_WINDOW).clamp(CUT_INTERVAL_MIN, POSTPONEMENT_MAX))
 }
 
@@ -71,10 +67,10 @@ impl Cluster {
         self.0.log_backup.get().map(|backup| &backup.erasures)
     }
 
-    /// Returns the name of the cluster's continuous log, once all nodes know of such logs.
+    /// Returns the name of the cluster's continuous log, once this node has the meta tables.
     pub(crate) fn log_name(&self) -> Option<u64> {
-        let cluster = &self.wanted().cluster;
-        (cluster.features >= level::CONTINUOUS_BACKUP.into() && cluster.created_at > 0).then_some(cluster.created_at)
+        let created_at = self.wanted().cluster.created_at;
+        (created_at > 0).then_some(created_at)
     }
 
     /// Returns the window that applies to this node; zero if it is off.
@@ -172,9 +168,6 @@ mod tests {
     fn snapshot_interval_with_a_window_and_no_setting_follows_the_window() {
         let mut wanted = Wanted::default();
         let minutes = |wanted: &Wanted, hours| snapshot_interval(wanted, Duration::from_hours(hours)).as_secs() / 60;
-        wanted.cluster.features = u32::from(level::POSTPONED_CUTS) - 1;
-        assert_eq!(minutes(&wanted, 24), 10, "older nodes expect the setting");
-        wanted.cluster.features += 1;
         assert_eq!([0, 1, 24, 168].map(|hours| minutes(&wanted, hours)), [10, 10, 60, 240]);
 
         for (name, value) in [(SNAPSHOT_INTERVAL.name, SNAPSHOT_INTERVAL.default), (SNAPSHOT_KEEP.name, "4")] {
@@ -191,7 +184,6 @@ mod tests {
         assert_eq!(cluster.review_backup(), None);
 
         let mut wanted = Wanted { nodes: [(NodeId(2), NodeRow::default())].into(), ..Wanted::default() };
-        wanted.cluster.features = level::CONTINUOUS_BACKUP.into();
         wanted.cluster.created_at = 1;
         cluster.set_wanted(wanted);
         assert_eq!(cluster.review_backup().unwrap().window_ms, Millis::of(window));

@@ -127,11 +127,9 @@ impl Cluster {
         let mut peers = self.statuses();
         peers.retain(|node, _| *node != own && contacts.contains(node));
         let heard = || peers.iter().filter(|(_, report)| report.is_alive(now));
-        // Builds up to level 14 report no links.
-        let hears_this_node = |status: &NodeStatus| status.links.is_none() || status.link_to(own).is_some();
         let is_linked = |node: NodeId| {
             let is_current = |report: &LastStatus| report.is_alive(now) && report.silent(now) < OUTAGE_TIME_MIN;
-            peers.get(&node).is_some_and(|report| is_current(report) && hears_this_node(&report.status))
+            peers.get(&node).is_some_and(|report| is_current(report) && report.status.link_to(own).is_some())
         };
         let witnesses = || heard().filter(|(_, report)| report.silent(now) < WITNESS_AGE_MAX);
         let is_running = |node: NodeId| witnesses().any(|(_, report)| report.status.link_to(node).is_some());

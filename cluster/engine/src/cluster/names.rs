@@ -151,13 +151,6 @@ impl PeerPrograms {
     pub(crate) fn define(&self, name: CodeName<'_>) -> bool {
         let hash = name.hash();
         self.0.iter().any(|status| status.names.binary_search(&hash).is_ok())
-            || matches!(name, CodeName::Service(service) if self.services().any(|known| known == service))
-    }
-
-    /// Like [`PeerPrograms::define`] for a handler, but also counts the older builds that report only their services.
-    pub(crate) fn may_run(&self, service: &str, handler: &str) -> bool {
-        let mut older = self.0.iter().filter(|status| status.names.is_empty()).flat_map(|status| &status.code);
-        self.define(CodeName::Handler { service, handler }) || older.any(|code| code.service == service)
     }
 
     /// Returns whether a node binds `service` in a program with another fingerprint than `build`.

@@ -134,13 +134,6 @@ impl Cluster {
         if disk_hangs || own.stalled_for(PartitionId::META) >= STALL_MAX { Err(NotReady::Stalled) } else { Ok(()) }
     }
 
-    /// The released form of [`Cluster::check_readiness`], which tests reach through `SimulatedCluster::known`.
-    #[cfg(feature = "testing")]
-    #[doc(hidden)]
-    pub fn check_ready(&self, partitions: u32) -> Result<(), String> {
-        self.check_readiness(partitions, ReadyScope::All).map_err(|reason| reason.to_string())
-    }
-
     /// Returns the stopped partitions that `scope` excuses.
     fn check_serving(&self, partitions: u32, scope: ReadyScope) -> Result<Vec<PartitionId>, NotReady> {
         let all = || (0..partitions).map(PartitionId);

@@ -36,7 +36,7 @@ struct ReplicaPace {
 }
 
 impl NodeStatus {
-    /// Returns the number of the node's drivers, or 0 if its build does not report them.
+    /// Returns the number of the node's drivers.
     #[must_use]
     pub fn drivers(&self) -> usize {
         self.driver_loads.len()

@@ -83,7 +83,7 @@ pub struct GroupChange {
     /// The next leader, or 0 for a membership change.
     #[prost(uint64, tag = "4")]
     pub transfer_to: u64,
-    /// The applied index of the members that the change starts from; `None` for a transfer, and from older builds.
+    /// The applied index of the members that the change starts from; `None` for a transfer.
     #[prost(uint64, optional, tag = "5")]
     pub planned_at: Option<u64>,
 }
@@ -102,10 +102,10 @@ pub struct NodeStatus {
     pub stopping: bool,
     #[prost(message, repeated, tag = "5")]
     pub code: Vec<CodeStatus>,
-    /// Duration of log syncs while the disk is slow. It is 0 for a healthy disk and for builds that do not measure it.
+    /// Duration of log syncs while the disk is slow. It is 0 for a healthy disk.
     #[prost(uint64, tag = "4")]
     pub disk_delay_ms: u64,
-    /// Its system time in ms since the Unix epoch; 0 for builds that do not report it.
+    /// Its system time in ms since the Unix epoch.
     #[prost(uint64, tag = "6")]
     pub clock: u64,
     /// Lead of its log time over the time of day.
@@ -129,10 +129,10 @@ pub struct NodeStatus {
     /// Whether its own settings have `auth.required`.
     #[prost(bool, tag = "41")]
     pub tokens_configured: bool,
-    /// The highest feature level of its build; 0 for builds up to level 8, which do not report it.
+    /// The highest feature level of its build.
     #[prost(uint32, tag = "20")]
     pub features: u32,
-    /// The state of its backups; `None` for builds up to level 8.
+    /// The state of its backups.
     #[prost(message, optional, tag = "21")]
     pub backup: Option<BackupStatus>,
     /// Its usage of quotas; `None` while the cluster has none.
@@ -141,7 +141,7 @@ pub struct NodeStatus {
     /// Free bytes on the file system of its data folder.
     #[prost(uint64, tag = "22")]
     pub disk_free: u64,
-    /// Size of that file system in bytes; 0 if unknown, and for builds up to level 10.
+    /// Size of that file system in bytes; 0 if unknown.
     #[prost(uint64, tag = "23")]
     pub disk_total: u64,
     /// The expiry of each listener's certificate, in ms since the Unix epoch.
@@ -150,11 +150,10 @@ pub struct NodeStatus {
     /// The partitions whose objects its clients watch.
     #[prost(uint32, repeated, tag = "25")]
     pub watched: Vec<u32>,
-    /// The hashes of the names that its program defines ([`super::CodeName`]), in ascending order. Older builds report
-    /// none.
+    /// The hashes of the names that its program defines ([`super::CodeName`]), in ascending order.
     #[prost(fixed64, repeated, tag = "26")]
     pub names: Vec<u64>,
-    /// The recent peak of each driver's invocations in flight. Older builds report none.
+    /// The recent peak of each driver's invocations in flight.
     #[prost(uint32, repeated, tag = "27")]
     pub driver_loads: Vec<u32>,
     /// The holds that only this node has.
@@ -162,16 +161,16 @@ pub struct NodeStatus {
     pub holds: Vec<Hold>,
     #[prost(message, repeated, tag = "51")]
     pub slow_calls: Vec<SlowCall>,
-    /// The fingerprint of its program; 0 for builds up to level 13.
+    /// The fingerprint of its program.
     #[prost(fixed64, tag = "52")]
     pub build: u64,
     /// Whether its ingress ignores `require` and has received a request through a proxy.
     #[prost(bool, tag = "60")]
     pub has_open_proxy: bool,
-    /// The access rules of its program; `None` for builds up to level 13.
+    /// The access rules of its program.
     #[prost(message, optional, tag = "62")]
     pub access_rules: Option<abide_host::peer_rules::CallerRules>,
-    /// See [`crate::driver::DriverSettings::build`]; 0 for builds up to level 14, like the next three fields.
+    /// See [`crate::driver::DriverSettings::build`].
     #[prost(fixed64, tag = "63")]
     pub handlers_build: u64,
     /// Its setting `upgrade.hold_level`, or `lifted_level` if that is higher. 0 if it holds no level.
@@ -185,13 +184,12 @@ pub struct NodeStatus {
     /// Whether it closes its ingress for a removal.
     #[prost(bool, tag = "68")]
     pub is_leaving: bool,
-    /// `None` for builds up to level 14.
     #[prost(message, optional, tag = "67")]
     pub links: Option<LinkReport>,
     /// The level to which an operator has lifted all holds; 0 if it knows of no such order.
     #[prost(uint32, tag = "80")]
     pub lifted_level: u32,
-    /// The age of its process; `None` in its first process, and for builds up to level 15.
+    /// The age of its process; `None` in its first process.
     #[prost(uint64, optional, tag = "81")]
     pub since_restart_ms: Option<u64>,
 }
@@ -337,21 +335,21 @@ pub(crate) enum PeerRequest {
     /// Queries recent handler statistics.
     #[prost(bool, tag = "17")]
     Activity(bool),
-    /// Queries data in the node's memory. Since level 11.
+    /// Queries data in the node's memory.
     #[prost(bytes = "bytes", tag = "25")]
     Share(Bytes),
-    /// Waits for changes of a partition's objects. Since level 12.
+    /// Waits for changes of a partition's objects.
     #[prost(message, tag = "26")]
     Changes(ChangePoll),
-    /// Performs a round of a compaction. Since level 13.
+    /// Performs a round of a compaction.
     #[prost(message, tag = "30")]
     Compact(CompactRound),
-    /// Reads an index of one partition. Since level 13, like the next request.
+    /// Reads an index of one partition.
     #[prost(message, tag = "31")]
     Scan(PartitionScan),
     #[prost(bool, tag = "32")]
     DeclaredIndexes(bool),
-    /// Reads a feed in one partition. Since level 13, like the next two requests.
+    /// Reads a feed in one partition.
     #[prost(message, tag = "36")]
     Feed(FeedScan),
     #[prost(bool, tag = "37")]
@@ -365,7 +363,7 @@ pub(crate) enum PeerRequest {
     /// Requests the limit at which an attempt waits for a slot.
     #[prost(message, tag = "51")]
     SlotWait(InvocationRef),
-    /// Announces the node's removal. The answer comes once its requests in flight have ended. Since level 16.
+    /// Announces the node's removal. The answer comes once its requests in flight have ended.
     #[prost(bool, tag = "60")]
     Leave(bool),
 }
@@ -431,7 +429,7 @@ pub(crate) struct Rows {
 pub(crate) struct Save {
     #[prost(uint32, repeated, tag = "1")]
     pub(crate) partitions: Vec<u32>,
-    /// The lowest acceptable cut. Builds without cuts send 0.
+    /// The lowest acceptable cut.
     #[prost(uint64, tag = "2")]
     pub(crate) cut: u64,
 }

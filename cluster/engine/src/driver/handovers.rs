@@ -12,7 +12,6 @@ use abide_model::active_build::ActiveBuildRow;
 use abide_model::command::{Body, Command};
 use abide_model::handover::{DrainMode, Handover};
 use abide_model::id::{NodeId, PartitionId, ReplicaId};
-use abide_model::level;
 use abide_model::table::{NodeState, Ready};
 use abide_model::view::View as _;
 use abide_partition::{FollowerProgress, Input, Partition};
@@ -95,7 +94,7 @@ impl Handovers {
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
         let Some(term) = replicas.leadership(partition) else { return Ok(()) };
-        if partition == PartitionId::META || !attempts.can_hand_over(replicas) {
+        if partition == PartitionId::META || !attempts.can_hand_over() {
             return replicas.handle(partition, Input::Transfer { replica: to });
         }
         if self.departures.get(&partition).is_some_and(|departure| departure.term == term) {
@@ -187,7 +186,7 @@ impl Handovers {
         }
         attempts.close(id, replicas)?;
         // The voters may stop too, so a later record might find no quorum.
-        if id != PartitionId::META && replicas.leads(id) && attempts.can_hand_over(replicas) {
+        if id != PartitionId::META && replicas.leads(id) && attempts.can_hand_over() {
             announce(id, replicas, attempts)?;
         }
         Ok(())
@@ -198,7 +197,7 @@ impl Handovers {
     pub(super) fn announce_stop(replicas: &mut Replicas, attempts: &mut Attempts) -> Result<Vec<PartitionId>, Fatal> {
         let mut with_attempts = Vec::new();
         for id in replicas.ids() {
-            if id != PartitionId::META && replicas.leads(id) && attempts.can_hand_over(replicas) {
+            if id != PartitionId::META && replicas.leads(id) && attempts.can_hand_over() {
                 announce(id, replicas, attempts)?;
                 if check_read(id, replicas.view(id).has_rows::<Ready>())? {
                     with_attempts.push(id);
@@ -252,8 +251,8 @@ impl Handovers {
         let voters = partition.members().voters;
         let mut wanted = if id == PartitionId::META || partition.is_alone() {
             Some(ActiveBuildRow::default())
-        } else if !self.cluster.level().has(level::ACTIVE_BUILDS) {
-            // A partition has an active build at this level only if the node's meta replica lags.
+        } else if !self.cluster.has_meta_tables() {
+            // The setting is unknown, so the partition keeps its active build.
             None
         } else if self.cluster.wanted().runs_one_build() {
             builds::choose(active, &self.live_voters(id, &voters, reports), voters.len(), self.build)

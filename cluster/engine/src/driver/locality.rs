@@ -65,7 +65,6 @@ fn led_by_driver(status: &NodeStatus) -> BTreeMap<usize, Vec<PartitionId>> {
     by_driver
 }
 
-/// A build that reports no load counts as idle, so a busy node spreads its work as that build does.
 fn load_of(status: &NodeStatus, driver: usize) -> usize {
     status.driver_loads.get(driver).map_or(0, |load| *load as usize)
 }

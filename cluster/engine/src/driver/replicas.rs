@@ -79,7 +79,7 @@ pub(super) struct Replicas {
     meta_revision: u64,
     /// The latest cut that the replicas have received.
     cut: u64,
-    /// The active feature level.
+    /// The feature level of new entries. It is never below the floor.
     features: u32,
     deployments: Option<DeploymentPublisher>,
     cluster: Cluster,
@@ -163,7 +163,7 @@ impl Replicas {
             meta_revision: 0,
             cut: 0,
             // Without a meta group no other build shares the log.
-            features: if settings.meta { 0 } else { abide_model::codec::features() },
+            features: if settings.meta { abide_model::codec::FLOOR.into() } else { abide_model::codec::features() },
             settings,
             deployments,
             cluster: cluster.clone(),
@@ -175,6 +175,7 @@ impl Replicas {
         PartitionId::of(key, self.settings.partitions)
     }
 
+    #[cfg(test)]
     pub(super) fn features(&self) -> u32 {
         self.features
     }

@@ -18,6 +18,7 @@ use crate::request::InvokeRequest;
 mod blocking;
 mod cold_reads;
 mod copies;
+mod floor;
 mod forms;
 mod group;
 mod held_sync;

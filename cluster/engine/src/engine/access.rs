@@ -8,7 +8,6 @@ use abide_model::access::{AccessAction, AccessCommand};
 use abide_model::command::{Body, MetaAction, MetaCommand};
 use abide_model::effect::Answer;
 use abide_model::id::PartitionId;
-use abide_model::level;
 use abide_model::table::AccessPolicy;
 use abide_model::view::{RawView, ReadError, View};
 
@@ -29,18 +28,6 @@ pub struct Access {
 impl Access {
     pub(super) fn new(router: RequestRouter, reader: PartitionReader) -> Self {
         Self { router, reader }
-    }
-
-    /// Returns whether the cluster's feature level has tokens and the audit log.
-    #[must_use]
-    pub fn has_tables(&self) -> bool {
-        self.router.cluster().level().has(level::ACCESS_TOKENS)
-    }
-
-    /// Returns whether the cluster's feature level allows a new session key.
-    #[must_use]
-    pub fn can_rotate_key(&self) -> bool {
-        self.router.cluster().level().has(level::SESSION_KEY_ROTATION)
     }
 
     /// Reads the local meta replica once it has applied all acknowledged writes. `read` blocks the driver, so it must
@@ -65,16 +52,9 @@ impl Access {
         Ok(())
     }
 
-    /// Applies a command, and repeats it across a failover. Fails while older nodes, which cannot decode it, are
-    /// members.
+    /// Applies a command, and repeats it across a failover.
     #[boxed]
     pub async fn order(&self, action: AccessAction) -> Result<(), EngineError> {
-        let text = "tokens can be used once all nodes are upgraded";
-        self.router.cluster().level().require_with(level::ACCESS_TOKENS, 409, text)?;
-        if matches!(action, AccessAction::RotateKey(_)) {
-            let text = "the session key can be rotated once all nodes are upgraded";
-            self.router.cluster().level().require_with(level::SESSION_KEY_ROTATION, 409, text)?;
-        }
         let command = Body::Meta(MetaCommand::new(MetaAction::Access(AccessCommand { action: Some(action) })));
         for repeats in 0..=REPEATS_MAX {
             match self.router.route_control(PartitionId::META, command.clone()).await {

@@ -16,7 +16,6 @@ use abide_model::authorization::{AccessOperation, ResultOwner};
 use abide_model::command::{Access, Form, Invoke, Outcome, OutcomeKind, Target};
 use abide_model::erasure::erased;
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
-use abide_model::level;
 use abide_model::limits::CLAIMS_BYTES_MAX;
 use abide_model::protocol::{CODE_METADATA, Failure, Header, caller};
 use abide_model::table::{Completions, Objects};
@@ -151,15 +150,6 @@ impl Authorizer {
     #[must_use]
     pub fn is_only_elsewhere(&self) -> bool {
         self.router.cluster().is_only_elsewhere(CodeName::AnyAuthorize)
-    }
-
-    /// Marks a new invocation whose handler has a function, unless its sender is trusted.
-    pub(super) fn mark(&self, invoke: &mut Invoke) -> Result<(), Refusal> {
-        if caller::is_outside(&invoke.headers) {
-            self.check_level()?;
-            invoke.needs_authorize = true;
-        }
-        Ok(())
     }
 
     /// Applies the rules that only other nodes have to a new invocation. A leader that lacks their function refuses it.
@@ -304,10 +294,6 @@ impl Authorizer {
             return Ok(completion);
         };
         let code = failure.metadata.iter().find(|fact| fact.key == CODE_METADATA).cloned();
-        // Below this level, the errors that trusted handlers return have no owner either.
-        if code.is_none() && !self.router.host().format().level().has(level::KEY_LIVES) {
-            return Ok(completion);
-        }
         let id = completion.invocation;
         let row = Box::pin(self.reader.leader_row::<Completions>(self.router.partition(id), &id)).await?;
         let own = row.filter(|row| row.caller == caller::name(&requester.headers).unwrap_or_default());
@@ -388,12 +374,6 @@ impl Authorizer {
         check_not_elsewhere(self.router.cluster(), &target.service, &target.handler)
     }
 
-    /// An older leader would run a probe as a read, and store results without their owner.
-    fn check_level(&self) -> Result<(), Refusal> {
-        let text = "some nodes run a build without `authorize`: upgrade them first; nothing was accepted";
-        self.router.host().format().level().require_with(level::AUTHORIZATION, 503, text).map_err(Refusal::Invalid)
-    }
-
     /// Runs the functions of a target and of its later parts.
     async fn probe(
         &self,
@@ -433,7 +413,6 @@ impl Authorizer {
         let Some(target) = self.probe_target(target) else {
             return self.check_code(target).map(|()| Permission::Unchecked);
         };
-        self.check_level()?;
         let is_keyed = target.key.is_some();
         let is_run = target.workflow && target.handler == "run";
         let id = fresh_id(PartitionKey::of(target.key.as_deref().unwrap_or_default()));
@@ -477,6 +456,11 @@ impl Authorizer {
             ..Target::default()
         })
     }
+}
+
+/// Marks a new invocation whose handler has a function, unless its sender is trusted.
+pub(super) fn mark(invoke: &mut Invoke) {
+    invoke.needs_authorize |= caller::is_outside(&invoke.headers);
 }
 
 /// Refuses claims above their limit, because every invocation stores them.

@@ -49,7 +49,7 @@ enum CompactionError {
     Unavailable,
     #[error(transparent)]
     Rewrite(#[from] RewriteError),
-    #[error("the node is unreachable, or its build cannot compact")]
+    #[error("the node is unreachable")]
     Unreachable,
     #[error("the node did not report the result")]
     NoResult,

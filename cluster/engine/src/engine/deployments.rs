@@ -13,7 +13,6 @@ use abide_model::command::{Access, Body, Deploy, MetaAction, MetaCommand, Undepl
 use abide_model::effect::Answer;
 use abide_model::error::{CONFLICT, UNSUPPORTED};
 use abide_model::id::{DeploymentId, PartitionId};
-use abide_model::level;
 use abide_model::protocol::{Failure, Header};
 use abide_model::table::{DeploymentRow, ServiceOverrides};
 use abide_remote::discovery::{Discovered, DiscoveryError, discover};
@@ -165,11 +164,6 @@ impl Deployments {
     #[boxed]
     pub async fn register(&self, new: NewDeployment) -> Result<Registered, DeploymentError> {
         let wanted = self.router.cluster().wanted();
-        self.check_features(if new.credentials == Some(false) {
-            level::CREDENTIAL_REMOVAL
-        } else {
-            level::DEPLOYMENTS
-        })?;
         let uri = new.uri.trim_end_matches('/').to_owned();
         let known =
             wanted.deployments.iter().find(|(_, row)| row.uri == uri).map(|(id, row)| (id.clone(), row.clone()));
@@ -227,11 +221,6 @@ impl Deployments {
         change: DeploymentChange,
         revision: Revision,
     ) -> Result<Registered, DeploymentError> {
-        self.check_features(if change.credentials == Some(false) {
-            level::CREDENTIAL_REMOVAL
-        } else {
-            level::DEPLOYMENTS
-        })?;
         let before = self.deployment(id)?;
         let uri = change.uri.map_or_else(|| before.uri.clone(), |uri| uri.trim_end_matches('/').to_owned());
         let kept_role = is_arn(&uri).then(|| before.assume_role_arn.clone());
@@ -274,7 +263,6 @@ impl Deployments {
     /// in code.
     #[boxed]
     pub async fn configure(&self, overrides: ServiceOverrides) -> Result<(), DeploymentError> {
-        self.check_features(level::DEPLOYMENTS)?;
         let service = self.registry.get(&overrides.service);
         let service = service.ok_or_else(|| EngineError::UnknownService { service: overrides.service.clone() })?;
         let id = &service.descriptor().version;
@@ -289,7 +277,6 @@ impl Deployments {
             );
         }
         if let Some(turns) = &overrides.turns {
-            self.check_features(level::DEPLOYED_TURNS)?;
             turns.names.iter().try_for_each(|name| check_turn(service.descriptor(), name))?;
         }
         let before = self.deployment(id)?;
@@ -315,13 +302,6 @@ impl Deployments {
         found.ok_or_else(|| refused(404, format!("The requested deployment '{id}' does not exist")))
     }
 
-    fn check_features(&self, needed: u8) -> Result<(), EngineError> {
-        if !self.router.cluster().level().has(needed) {
-            return Err(refused(CONFLICT.0, "some nodes run a build without this feature: upgrade them first"));
-        }
-        Ok(())
-    }
-
     async fn discover(&self, address: &DeploymentRow) -> Result<Discovered, DeploymentError> {
         let Some(publisher) = self.publisher.get() else {
             return Err(refused(UNSUPPORTED.0, "this node does not support deployments").into());
@@ -338,7 +318,6 @@ impl Deployments {
             }
             return Err(EngineError::invalid("`assume_role_arn` needs the ARN of a Lambda function, not a URL"));
         };
-        self.check_features(level::LAMBDA_DEPLOYMENTS)?;
         let invoker = publisher.caller().functions;
         let invoker = invoker.ok_or_else(|| refused(UNSUPPORTED.0, InvokeError::Unsupported.to_string()))?;
         invoker.check(&target).map_err(|error| EngineError::invalid(error.to_string()))

@@ -4,7 +4,6 @@ use abide_macros::boxed;
 use abide_model::collection::EntryEdit;
 use abide_model::command::{StateEdit, StateVersion};
 use abide_model::id::{InvocationId, ObjectId};
-use abide_model::level;
 use prost::Message as _;
 
 use super::{EditKind, Engine};
@@ -22,8 +21,6 @@ impl Engine {
         expected: Option<StateVersion>,
         edit: EntryEdit,
     ) -> Result<(InvocationId, Pending), EngineError> {
-        let text = "some nodes run a build that cannot edit entries: upgrade them first";
-        self.0.router.host().format().level().require_with(level::CODE_MARKS, 409, text)?;
         let mut input = StateEdit { expected, ..StateEdit::default() }.encode_to_vec();
         input.extend(edit.encode_to_vec());
         self.0.validator.check_entries(&object, edit).await?;

@@ -76,7 +76,7 @@ impl Erasures {
     ///
     /// # Errors
     /// [`EngineError::Invalid`] for an empty prefix, a key that is too long or a service without keys.
-    /// [`EngineError::Refused`] while older nodes are members or a partition has no leader.
+    /// [`EngineError::Refused`] while a partition has no leader.
     #[boxed]
     pub async fn start(&self, mut keys: KeySelection) -> Result<ErasureId, EngineError> {
         if let Some(failure) = keys.fault() {
@@ -85,7 +85,6 @@ impl Erasures {
         if self.registry.get(&keys.service).is_some_and(|service| !service.descriptor().kind.is_keyed()) {
             return Err(EngineError::invalid(format!("`{}` is a service: it has no keys", keys.service)));
         }
-        self.router.host().format().check_erasure().map_err(Refusal::Invalid)?;
         keys.service = self.registry.stored_name(&keys.service).to_owned();
         self.deliver_messages().await?;
         let postponed = self.find_postponed(&keys).await?;

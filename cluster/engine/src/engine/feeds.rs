@@ -21,7 +21,6 @@ use abide_model::effect::Answer;
 use abide_model::error;
 use abide_model::feed::{FeedCommand, FeedPhase, FeedRow};
 use abide_model::id::{Millis, PartitionId};
-use abide_model::level;
 use abide_model::table::FeedDefinitions;
 use abide_sdk::Registry;
 use futures_util::future::try_join_all;
@@ -114,12 +113,11 @@ impl Feeds {
 
     /// Adds the location of this node's projection. Returns whether the feed already had it.
     pub(super) async fn mark_projected(&self, service: &str, location: String) -> Result<bool, EngineError> {
-        let has_marks = self.router.cluster().level().has(level::PROJECTED_FEEDS);
-        if has_marks && !self.locations().await?.get(service).is_some_and(|known| known.contains(&location)) {
+        if !self.locations().await?.get(service).is_some_and(|known| known.contains(&location)) {
             self.create_in(service, location, MARKED_PARTITION).await?;
             return Ok(false);
         }
-        Ok(has_marks)
+        Ok(true)
     }
 
     /// Starts to drop the feed of a service.
@@ -171,13 +169,8 @@ impl Feeds {
         (0..self.router.partitions()).map(PartitionId).collect()
     }
 
-    fn check_level(&self) -> Result<(), EngineError> {
-        Ok(self.router.host().format().level().require(level::FEEDS, "without feeds")?)
-    }
-
     /// Applies a command to one partition after the other, so the first one decides at the limit of feeds.
     async fn propose(&self, command: FeedCommand, partitions: Vec<PartitionId>) -> Result<(), EngineError> {
-        self.check_level()?;
         for (done, partition) in partitions.into_iter().enumerate() {
             let answer = self.router.route_control(partition, Body::Feed(command.clone())).await;
             let answer = answer.map_err(|refusal| if done == 0 { refusal } else { refusal.after_write() })?;

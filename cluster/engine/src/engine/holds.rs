@@ -21,8 +21,8 @@ use abide_model::hold::{
 };
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::protocol::Failure;
+use abide_model::table;
 use abide_model::view::View as _;
-use abide_model::{level, table};
 use abide_sdk::Registry;
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -146,7 +146,7 @@ impl Holds {
     /// Pauses `scope`, or changes the reason of its pause. Returns once all nodes that answer obey it.
     ///
     /// # Errors
-    /// Fails like [`Holds::resolve`], without a quorum, and while older nodes are members.
+    /// Fails like [`Holds::resolve`], and without a quorum.
     #[boxed]
     pub async fn pause(&self, scope: HoldScope, reason: String) -> Result<Hold, EngineError> {
         let scope = Self::resolve(&self.registry, scope)?;
@@ -160,8 +160,9 @@ impl Holds {
         if let Some(fault) = hold.fault() {
             return Err(EngineError::invalid(fault));
         }
-        let text = "handlers can be paused once all nodes are upgraded; until then, use `handlers.paused`";
-        self.router.cluster().level().require_with(level::HOLDS, 409, text)?;
+        if !self.can_store() {
+            return Err(Refusal::NotLeader.into());
+        }
         self.change(HoldAction::Put(hold.clone()), 0).await?;
         Ok(self.list().into_iter().find(|known| known.cause == hold.cause && known.scope == hold.scope).unwrap_or(hold))
     }
@@ -212,7 +213,7 @@ impl Holds {
         if self.can_store() {
             self.store(&command).await?;
         }
-        let peers = self.peers().into_iter().filter(|(_, status)| status.features >= level::HOLDS.into());
+        let peers = self.peers().into_iter();
         let requests = peers
             .map(|(node, _)| self.router.request(node, PeerRequest::HoldsChanged(command.clone()), CONFIRM_TIMEOUT));
         join_all(requests).await;
@@ -266,7 +267,7 @@ impl Holds {
     }
 
     fn can_store(&self) -> bool {
-        self.router.cluster().level().has(level::HOLDS)
+        self.router.cluster().has_meta_tables()
     }
 
     /// Identifies this node's program, unless its file could not be read.

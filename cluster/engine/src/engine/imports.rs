@@ -9,7 +9,6 @@ use abide_model::effect::Answer;
 use abide_model::error::TOO_LARGE;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::import::{self, ITEMS_PER_ORDER_MAX, ImportAction, ImportCommand, ImportPage};
-use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_model::setting::{IMPORTED_IDS, ON};
 use futures_util::future::join_all;
@@ -30,7 +29,6 @@ impl Imports {
     /// Applies the items of each partition in their order. After an error, some items may be applied.
     #[boxed]
     pub async fn apply(&self, command: ImportCommand) -> Result<(), EngineError> {
-        self.router.cluster().level().require(level::IMPORTS, "that cannot import")?;
         if command.items.len() > ITEMS_PER_ORDER_MAX {
             let text = format!("a request has at most {ITEMS_PER_ORDER_MAX} items");
             return Err(Failure::coded(413, TOO_LARGE, text).into());

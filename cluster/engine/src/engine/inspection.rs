@@ -35,7 +35,6 @@ use tokio::time::{Instant, timeout};
 
 pub use self::keys::KeyCount;
 #[cfg(feature = "testing")]
-pub(super) use self::letters::LetterPageResult;
 pub(super) use self::prepared::RequestProgress;
 use super::read::PartitionReader;
 use super::route::RequestRouter;

@@ -10,7 +10,6 @@ use abide_macros::boxed;
 use abide_model::command::{Body, Control};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::level;
 use abide_model::permit::{Claimant, LimitSpec, PermitAction, PermitKey, PermitMessage};
 use abide_model::view::{RawView, RowKey};
 use bytes::Bytes;
@@ -76,12 +75,6 @@ impl ClusterLimits {
             self.inspection.add_targets(&mut details.queue).await;
         }
         Ok(all)
-    }
-
-    /// Returns whether every node applies the release of a permit.
-    #[must_use]
-    pub fn can_release_permits(&self) -> bool {
-        self.router.cluster().level().has(level::PERMIT_RECOVERY)
     }
 
     /// Releases the permits that `holder` has of the limits with one name and tenant, and returns their number. The

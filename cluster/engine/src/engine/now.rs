@@ -35,7 +35,7 @@ use tokio::time::{Instant, timeout};
 
 use super::read::PartitionReader;
 use super::route::RequestRouter;
-use super::{ClusterLimits, Holds, Indexes, Inspection, Projections, Schedules};
+use super::{ClusterLimits, Holds, Indexes, Inspection, Projections};
 use crate::activity::HandlerActivity;
 use crate::clock;
 use crate::cluster::wire::{Activities, PeerRequest, PeerResponse};
@@ -70,7 +70,6 @@ pub struct Overview {
     holds: Holds,
     inspection: Inspection,
     limits: ClusterLimits,
-    schedules: Schedules,
     indexes: Indexes,
     projections: Projections,
     registry: Registry,
@@ -82,25 +81,13 @@ impl Overview {
         router: RequestRouter,
         inspection: Inspection,
         limits: ClusterLimits,
-        schedules: Schedules,
         indexes: Indexes,
         projections: Projections,
         registry: Registry,
     ) -> Self {
         let reader = PartitionReader::new(router.clone());
         let holds = Holds::new(router.clone(), reader.clone(), registry.clone());
-        Self {
-            router,
-            reader,
-            holds,
-            inspection,
-            limits,
-            schedules,
-            indexes,
-            projections,
-            registry,
-            started: Instant::now(),
-        }
+        Self { router, reader, holds, inspection, limits, indexes, projections, registry, started: Instant::now() }
     }
 
     /// Returns the work in progress and its problems. The admin API adds the problems of the cluster and sorts them.
@@ -304,7 +291,7 @@ impl Overview {
         }
     }
 
-    /// Counts a partition's invocations. Returns `None` if it does not respond or its feature level has no counts.
+    /// Counts a partition's invocations. Returns `None` if it does not respond or has no counts yet.
     async fn tally(&self, partition: PartitionId) -> Option<Tally> {
         let mut all = Tally::default();
         let mut last = None;

@@ -4,7 +4,6 @@
 mod loss;
 
 use abide_api::PreparedDecision;
-use abide_host::Refusal;
 use abide_model::command::{Body, Control, Verb};
 use abide_model::effect::Answer;
 use abide_model::error::CONFLICT;
@@ -19,7 +18,6 @@ impl Engine {
     /// Commits or aborts a prepared turn and the earlier parts of its transaction. Returns [`Answer::Refused`] while a
     /// response can still arrive, because it could contradict the decision.
     pub async fn resolve(&self, id: InvocationId, decision: PreparedDecision) -> Result<Answer, EngineError> {
-        self.0.router.host().format().check_transactions().map_err(Refusal::Invalid)?;
         let progress = self.0.inspection.request_progress(id).await?;
         if progress == RequestProgress::NotPrepared && self.0.inspection.target(id).await?.is_none() {
             return Ok(Answer::NotFound);

@@ -3,7 +3,6 @@
 use abide_model::command::StateEdit;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::image::{RestoreMark, RestoreStep};
-use abide_model::level;
 use prost::Message as _;
 
 use super::{EditKind, Engine};
@@ -13,15 +12,13 @@ impl Engine {
     /// Submits a step of a restore. Unlike [`Engine::edit`], it overtakes the waiting invocations.
     ///
     /// # Errors
-    /// As for [`Engine::edit`]; [`EngineError::Refused`] below feature level 14.
+    /// As for [`Engine::edit`].
     pub fn restore_state(
         &self,
         object: ObjectId,
         edit: &StateEdit,
         step: RestoreStep,
     ) -> Result<(InvocationId, Pending), EngineError> {
-        let text = "some nodes run a build that cannot restore state: upgrade them first";
-        self.0.router.host().format().level().require_with(level::STATE_RESTORES, 409, text)?;
         let input = [edit.encode_to_vec(), RestoreMark { step: Some(step) }.encode_to_vec()].concat();
         self.queue_edit(object, input.into(), EditKind::Change)
     }

@@ -2,8 +2,6 @@
 
 mod marks;
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::Refusal;
@@ -19,7 +17,6 @@ use abide_model::view::{RawView, ReadError, View as _};
 use abide_schedule::Spec;
 use abide_sdk::Registry;
 use bytes::Bytes;
-use parking_lot::Mutex;
 
 use super::OrderKey;
 use super::read::PartitionReader;
@@ -58,8 +55,6 @@ pub struct Schedules {
     reader: PartitionReader,
     registry: Registry,
     retention: Retention,
-    /// The declared schedules that were stored before the feature level allowed their marks.
-    unmarked: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Schedules {
@@ -69,7 +64,7 @@ impl Schedules {
         registry: Registry,
         retention: Retention,
     ) -> Self {
-        Self { router, reader, registry, retention, unmarked: Arc::default() }
+        Self { router, reader, registry, retention }
     }
 
     /// Creates or replaces a schedule. A replaced schedule keeps its counters and its pause state.
@@ -106,9 +101,6 @@ impl Schedules {
             let definition = match write.plan(name, version, stored.as_ref(), now)? {
                 Some(mut definition) => {
                     self.use_stored_names(&mut definition.service, &mut definition.handler, &mut definition.input);
-                    if transaction::is_target(&definition.service, &definition.handler) {
-                        self.router.host().format().check_transactions().map_err(Refusal::Invalid)?;
-                    }
                     self.runner().run(&definition, now, now)?;
                     Some(self.marked(definition, stored.as_ref()).await)
                 }
@@ -123,17 +115,7 @@ impl Schedules {
                 Err(error) => return Err(error),
             }
         }
-        // Before feature level 9 a put ignores `paused`, so it takes a second command.
-        let Some(paused) = paused else { return Ok(()) };
-        self.ensure_paused(name, paused).await.map_err(EngineError::after_write)
-    }
-
-    async fn ensure_paused(&self, name: &str, paused: bool) -> Result<(), EngineError> {
-        match self.schedule_row(name).await? {
-            Some(row) if paused && !row.paused => self.pause(name).await,
-            Some(row) if !paused && row.paused => self.resume(name).await,
-            _ => Ok(()),
-        }
+        Ok(())
     }
 
     async fn schedule_row(&self, name: &str) -> Result<Option<ScheduleRow>, EngineError> {

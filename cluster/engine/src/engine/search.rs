@@ -148,7 +148,7 @@ impl Search {
 
     async fn select(&self, list: &ListRequest, query: &Arc<SortedQuery>, partition: PartitionId) -> Option<Selection> {
         match self.router.cluster().route(partition) {
-            Route::There(node) if !self.reader.reads_locally(partition) && self.has_shares(node) => {
+            Route::There(node) if !self.reader.reads_locally(partition) => {
                 let request = ShareRequest::Partition { list: list.clone(), partition: partition.0 };
                 self.share(node, &request, SELECT_TIMEOUT + QUORUM_TIMEOUT).await
             }

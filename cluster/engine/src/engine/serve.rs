@@ -78,8 +78,7 @@ impl Drop for ServedTurn<'_> {
 #[derive(Default)]
 pub(super) struct Serving(Mutex<HashMap<RequestName, CallWaiters>>);
 
-/// The id, idempotency key and request token, which all copies of a request share. Older nodes send no token, but they
-/// give each call of a workflow's run its own key.
+/// The id, idempotency key and request token, which all copies of a request share.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct RequestName(InvocationId, Option<String>, u64);
 

@@ -11,7 +11,6 @@ use abide_host::Refusal;
 use abide_model::command::{Body, MetaAction, MetaCommand};
 use abide_model::effect::Answer;
 use abide_model::id::{PartitionId, PartitionKey};
-use abide_model::level;
 use abide_model::subscription::{Ingest, SourceId, SourceRow, SourceStart, SourceStatus, SubscriptionsRow};
 use abide_model::table::{self, Direction, Sequences};
 use abide_model::view::View as _;
@@ -94,8 +93,6 @@ impl SubscriptionSources {
         &self,
         mut edit: impl FnMut(&mut SubscriptionsRow) -> Result<(), E>,
     ) -> Result<SubscriptionsRow, E> {
-        let text = "Kafka can be used once all nodes are upgraded";
-        self.router.cluster().level().require_with(level::SUBSCRIPTIONS, 409, text).map_err(EngineError::from)?;
         let mut repeats = 0;
         loop {
             let before = self.definitions().await?;

@@ -18,7 +18,6 @@ impl Engine {
     /// Like [`Engine::prepare`], for the built-in target.
     pub(super) fn prepare_transaction(&self, request: HandlerRequest) -> Result<Prepared, EngineError> {
         let router = &self.0.router;
-        router.host().format().check_transactions().map_err(Refusal::Invalid)?;
         if request.key.is_some() {
             return Err(EngineError::invalid(format!("`{SERVICE}` takes no key: each part has its own")));
         }

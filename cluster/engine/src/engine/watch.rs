@@ -20,7 +20,6 @@ use std::sync::{Arc, Weak};
 use abide_host::Refusal;
 use abide_model::command::{Invoke, Outcome, Target};
 use abide_model::id::PartitionId;
-use abide_model::level;
 use abide_model::protocol::Header;
 use abide_model::protocol::caller::is_outside;
 use abide_model::protocol::sharing::{ComparedHeaders, HeaderRead};
@@ -130,8 +129,7 @@ impl Watches {
         let object = self.follow(partition, object_hash(&object));
         self.subscribers.increment(1);
         // A deployment receives all headers, and does not tell which of them it reads.
-        let can_report = deployed.is_none() && self.router.host().format().level().has(level::HEADER_READS);
-        let compared = if can_report { ComparedHeaders::Named(Vec::new()) } else { ComparedHeaders::All };
+        let compared = if deployed.is_none() { ComparedHeaders::Named(Vec::new()) } else { ComparedHeaders::All };
         let headers = invoke.headers.clone();
         let watch = self.share_watch(invoke, &compared, object);
         Ok(Subscription {

@@ -12,7 +12,7 @@ use abide_model::id::NodeId;
 use abide_peer::{NotSent, Peers, Refusal, RequestError};
 use futures_util::future::join_all;
 
-use super::fitness::{too_old, until, until_too_old};
+use super::fitness::{too_old, until_too_old};
 use super::join::{JoinError, PAUSE, meta, resolve};
 use super::wildcard;
 use crate::cluster::Cluster;
@@ -69,37 +69,15 @@ pub async fn announce(engine: Engine, peers: Peers, join: Vec<String>, node: Nod
         tracing::warn!("{problem}");
     }
     let refused = async move {
-        let cluster = engine.cluster();
-        loop {
-            let held = cluster.held_level();
-            let refused = tokio::select! {
-                refused = announce_offer(&engine, node, info.clone()) => refused,
-                () = announce_to_peers(&engine, &peers, &join, &own) => None,
-            };
-            if refused.is_some() || held == 0 {
-                return refused;
-            }
-
-            // The node's row has the held level, so it needs another announcement once an operator lifts the hold.
-            until(cluster, || (cluster.held_level() != held).then_some(())).await;
+        tokio::select! {
+            refused = announce_to_meta(&engine, node, info) => refused,
+            () = announce_to_peers(&engine, &peers, &join, &own) => None,
         }
     };
     tokio::select! {
         Some(error) = refused => error,
         error = until_too_old(&cluster) => error,
     }
-}
-
-/// Announces a held level in place of the build's own. After a rollback, the controller of `ce7490c0` would otherwise
-/// raise the level from the rows that this build has left.
-async fn announce_offer(engine: &Engine, node: NodeId, info: NodeInfo) -> Option<JoinError> {
-    let held = engine.cluster().held_level();
-    let features = held.max(engine.cluster().wanted().cluster.features);
-    if held > 0 && features < info.features {
-        // A refusal means that the level has risen beyond what this node knows.
-        announce_to_meta(engine, node, NodeInfo { features, ..info.clone() }).await?;
-    }
-    announce_to_meta(engine, node, info).await
 }
 
 /// Returns the refusal if the meta group finds this build too old.

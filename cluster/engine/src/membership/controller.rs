@@ -133,7 +133,7 @@ pub fn send_group_change(engine: &Engine, sender: &dyn FrameSender, leader: Node
 async fn raise_features(engine: &Engine, wanted: &Wanted, seen: &Seen) {
     let nodes = || wanted.nodes.iter().filter(|(_, row)| row.state() != NodeState::Removed);
     let reports = engine.cluster().statuses();
-    // The report may still be that of the node's previous process, which had an older build and could hold nothing.
+    // The report may still be that of the node's previous process, so its row must offer the level too.
     let offered = |(node, row): (&NodeId, &NodeRow)| {
         row.features().min(reports.get(node).map_or(0, |report| report.status.offered_level()))
     };

@@ -2,7 +2,6 @@
 
 use abide_model::codec;
 use abide_model::error::BUILD_TOO_OLD;
-use abide_model::level;
 use tokio::time::Instant;
 
 use super::join::JoinError;
@@ -36,11 +35,10 @@ pub(super) async fn until_too_old(cluster: &Cluster) -> JoinError {
 #[must_use]
 pub fn level_bound(cluster: &Cluster) -> u32 {
     let now = Instant::now();
-    let unreported = u32::from(level::REPORTED_LEVELS - 1);
     let alive = cluster.statuses().into_values().filter(|report| report.is_alive(now));
     let own = NodeStatus { features: codec::features(), held_level: cluster.held_level(), ..NodeStatus::default() };
-    let lowest = alive.map(|report| report.status.offered_level().max(unreported)).fold(own.offered_level(), u32::min);
-    lowest.max(cluster.wanted().cluster.features)
+    let lowest = alive.map(|report| report.status.offered_level()).fold(own.offered_level(), u32::min);
+    lowest.max(cluster.level().0)
 }
 
 /// Waits until another cluster expects one of its nodes here while this node is alone, and returns the evidence.
@@ -57,7 +55,7 @@ pub async fn until_second_cluster(cluster: &Cluster) -> String {
 }
 
 /// Waits until `find` returns a value. It runs after each change of `cluster`.
-pub(super) async fn until<T>(cluster: &Cluster, find: impl Fn() -> Option<T>) -> T {
+async fn until<T>(cluster: &Cluster, find: impl Fn() -> Option<T>) -> T {
     let mut changes = cluster.changes();
     loop {
         if let Some(found) = find() {
@@ -97,10 +95,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn level_bound_older_node_counts_only_while_alive() {
         let cluster = Cluster::new(NodeId(1));
-        cluster.record_status(NodeId(2), NodeStatus::default());
-        assert_eq!(level_bound(&cluster), 8);
+        cluster.record_status(NodeId(2), NodeStatus { features: codec::FLOOR.into(), ..NodeStatus::default() });
+        assert_eq!(level_bound(&cluster), u32::from(codec::FLOOR));
         cluster.silent(NodeId(2));
         assert_eq!(level_bound(&cluster), codec::features());
+    }
+
+    /// A node of the previous release can hold such a level, but its snapshots contain the entries of this build.
+    #[tokio::test(start_paused = true)]
+    async fn level_bound_with_a_hold_below_the_floor_is_the_floor() {
+        let floor = u32::from(codec::FLOOR);
+        let cluster = Cluster::new(NodeId(1));
+        cluster.set_wanted(wanted(3, floor - 1));
+        cluster
+            .record_status(NodeId(2), NodeStatus { features: floor, held_level: floor - 1, ..NodeStatus::default() });
+        assert_eq!(level_bound(&cluster), floor);
     }
 
     #[tokio::test(start_paused = true)]

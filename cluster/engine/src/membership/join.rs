@@ -10,9 +10,8 @@ use abide_model::codec;
 use abide_model::command::{Body, FoundCluster, JoinNode, MetaAction, MetaCommand, NodeInfo, SetSetting};
 use abide_model::effect::Answer;
 use abide_model::id::{NodeId, PartitionId};
-use abide_model::level;
 use abide_model::protocol::Failure;
-use abide_model::setting::REPLICATION_FACTOR;
+use abide_model::setting::{MIXED_BUILDS, PARTITION_BUILDS, REPLICATION_FACTOR};
 use abide_peer::{Declined, Peers, RequestError};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -282,7 +281,7 @@ async fn replace_predecessors(engine: &Engine, node: NodeId, join: &Join) -> Res
             return Err(Refusal::NotLeader);
         }
         tracing::warn!(%node, %dead, address = join.address, "an empty node replaces the dead member at its address");
-        meta(engine, replace::first_action(&cluster.wanted(), dead)).await.map_err(refusal_of)?;
+        meta(engine, MetaAction::ReplaceNode(dead.0)).await.map_err(refusal_of)?;
     }
     Ok(())
 }
@@ -298,9 +297,11 @@ pub(crate) async fn meta(engine: &Engine, action: MetaAction) -> Result<Answer, 
     engine.propose_in(PartitionId::META, Body::Meta(MetaCommand::new(action))).await
 }
 
-/// The first value of the setting [`abide_model::setting::PARTITION_BUILDS`].
+/// The first value of the setting [`PARTITION_BUILDS`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PartitionBuilds {
+    /// The default of the cluster's feature level applies.
+    Unset,
     Mixed,
     One,
 }
@@ -315,7 +316,7 @@ pub async fn found(
     replication_factor: u32,
     builds: PartitionBuilds,
 ) -> Result<(), EngineError> {
-    let runs_one_build = builds == PartitionBuilds::One && info.features >= u32::from(level::ACTIVE_BUILDS);
+    let runs_one_build = builds == PartitionBuilds::One;
     let command =
         FoundCluster { cluster_id: cluster_id.to_owned(), partitions, node: 1, info: Some(info), runs_one_build };
     let answer = meta(engine, MetaAction::Found(command)).await?;
@@ -323,12 +324,21 @@ pub async fn found(
     if answer == Answer::Done {
         // The driver answers before it publishes the tables.
         let mut changes = engine.cluster().changes();
-        while engine.cluster().wanted().nodes.is_empty() && changes.changed().await.is_ok() {}
+        while !engine.cluster().has_meta_tables() && changes.changed().await.is_ok() {}
     }
-    let name = REPLICATION_FACTOR.name;
-    let value = replication_factor.to_string();
-    // A node that was killed between the two commands finds its cluster without the setting.
-    if value != REPLICATION_FACTOR.default && !engine.cluster().wanted().settings.contains_key(name) {
+    let replication_factor = replication_factor.to_string();
+    if replication_factor != REPLICATION_FACTOR.default {
+        set_if_unset(engine, REPLICATION_FACTOR.name, replication_factor).await?;
+    }
+    if builds == PartitionBuilds::Mixed {
+        set_if_unset(engine, PARTITION_BUILDS.name, MIXED_BUILDS.to_owned()).await?;
+    }
+    Ok(())
+}
+
+/// Stores a setting of the founder. A founder that was killed before this command finds its cluster without the setting.
+async fn set_if_unset(engine: &Engine, name: &str, value: String) -> Result<(), EngineError> {
+    if !engine.cluster().wanted().settings.contains_key(name) {
         meta(engine, MetaAction::SetSetting(SetSetting { name: name.to_owned(), value: Some(value) })).await?;
     }
     Ok(())

@@ -9,7 +9,6 @@ use abide_model::command::{
     Access, Body, CatchUp, Command, Invoke, Overlap, ScheduleAction, ScheduleCommand, ScheduleDefinition, ScheduleFire,
 };
 use abide_model::id::{InvocationId, Millis, ScheduleId};
-use abide_model::level;
 use abide_model::limits;
 use abide_model::protocol::Header;
 use abide_model::table::ScheduleRow;
@@ -97,7 +96,7 @@ impl Runner {
 
     /// Builds the command that fires a due schedule. Runs that cannot start are skipped with a reason. A schedule whose
     /// rule cannot be parsed is never due again.
-    pub(crate) fn fire(&self, row: &ScheduleRow, now: Millis, features: u32) -> ScheduleFire {
+    pub(crate) fn fire(&self, row: &ScheduleRow, now: Millis) -> ScheduleFire {
         let definition = row.definition.clone().unwrap_or_default();
         let due = Millis(row.due);
         let fire = match definition.spec.parse::<Spec>() {
@@ -107,7 +106,7 @@ impl Runner {
                 }
                 let plan = plan_with_offset(&spec, due, row.zone_offset, now, definition.catch_up());
                 let is_late = plan.runs.len() > 1 || has_missed(row, now);
-                if features >= level::QUEUED_RUNS.into() && is_late && is_serial(row) && has_room(row) {
+                if is_late && is_serial(row) && has_room(row) {
                     queue_chunk(&spec, row, now)
                 } else {
                     self.build_runs(&definition, due, now, &plan)

@@ -48,7 +48,7 @@ fn row(schedule: &Schedule, due: Millis) -> ScheduleRow {
 }
 
 fn fire(row: &ScheduleRow, now: Millis) -> ScheduleFire {
-    runner().fire(row, now, abide_model::codec::features())
+    runner().fire(row, now)
 }
 
 #[test]

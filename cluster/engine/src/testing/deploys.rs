@@ -86,13 +86,6 @@ impl World {
         self.settle().await;
     }
 
-    /// Makes the engine and the handlers see an older feature level until the next crash, as during an upgrade.
-    #[doc(hidden)]
-    pub async fn lower_feature_level(&self, level: u32) {
-        self.settle().await;
-        self.inner.machine.borrow().host().handle().format().set_features(level);
-    }
-
     /// Waits until the schedules and unique indexes of the current release are declared.
     pub(super) async fn release_declared(&self) {
         let mut undeclared = self.inner.machine.borrow().undeclared.subscribe();

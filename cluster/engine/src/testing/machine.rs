@@ -63,7 +63,7 @@ struct Process {
     // The drop order matters: the driver goes first, so output from handlers that are being dropped has no effect.
     driver: Driver,
     tasks: LocalSet,
-    host: Host,
+    _host: Host,
 }
 
 impl WorldMachine {
@@ -154,16 +154,12 @@ impl WorldMachine {
         driver.watch(Arc::clone(&self.shared) as Arc<dyn Probe>);
         driver.lead()?;
         self.shared.set_engine(Some(engine));
-        self.process = Some(Process { driver, tasks, host });
+        self.process = Some(Process { driver, tasks, _host: host });
         Ok(())
     }
 
     pub(super) fn driver(&self) -> &Driver {
         &self.process.as_ref().expect("a process runs until the world ends").driver
-    }
-
-    pub(super) fn host(&self) -> &Host {
-        &self.process.as_ref().expect("a process runs until the world ends").host
     }
 
     /// Polls the handlers. A new process must be polled once to register `cx`.

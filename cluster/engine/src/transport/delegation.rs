@@ -24,9 +24,6 @@ use crate::cluster::{PeerRequester, RequestFailure};
 use crate::driver::{AttemptEvent, Delegation, DelegationSender};
 use crate::tasks::Tasks;
 
-/// The released name of this module, which the log filters of operators may contain.
-const LOG_TARGET: &str = "abide_engine::transport::loan";
-
 /// An attempt may take as long as its flow.
 const RUN_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Time the other node has to acknowledge a batch.
@@ -59,7 +56,7 @@ pub(crate) fn delegator(runtime: Tasks, requester: Arc<dyn PeerRequester>, node:
                 biased;
                 ended = requester.request(to, run, RUN_TIMEOUT) => {
                     if let Err(error) = ended {
-                        tracing::warn!(target: LOG_TARGET, invocation = %id, node = %to, %error, "lost a lent attempt");
+                        tracing::warn!(invocation = %id, node = %to, %error, "lost a lent attempt");
                     }
                 }
                 () = forward_events(&*requester, to, id, attempt, &mut events, || collections.unsent.lock().take()) => {}

@@ -279,15 +279,6 @@ fn unknown_flattened_member_beside_a_changed_string_is_kept() {
     });
 }
 
-#[abide::test(bind(in_cents::Rebate))]
-async fn default_of_old_code_is_not_migrated_over_a_newer_value(world: World) {
-    // This level stores no record that would stop the old build.
-    world.lower_feature_level(13).await;
-    patch(&world, json!({ "cents": 250 })).await;
-    patch_during_rollback(&world, json!({ "visits": 1 }), World::builder().bind::<in_cents::Rebate>()).await;
-    assert_eq!(fields(&world).await, json!({ "visits": 1, "cents": 250 }));
-}
-
 #[abide::test(bind(old::Rebate))]
 async fn later_build_without_the_migrated_field_loads_the_object(world: World) {
     patch(&world, json!({ "euros": 1 })).await;

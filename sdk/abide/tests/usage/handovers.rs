@@ -248,6 +248,23 @@ fn one_build_of_shelves() -> ClusterPlan {
 }
 
 #[test]
+fn partitions_have_an_active_build_unless_the_setting_is_mixed() {
+    for builds in [PartitionBuilds::Unset, PartitionBuilds::One, PartitionBuilds::Mixed] {
+        let mut plan = one_build_of_shelves();
+        plan.partition_builds = builds;
+
+        Trio::run_planned(plan, async |trio| {
+            trio.advance(2 * SECOND).await;
+            let view = trio.cluster().known(0).unwrap();
+            let reports = view.statuses();
+            let mut replicas = reports.values().flat_map(|report| &report.status.replicas);
+            let has_active_build = replicas.any(|replica| replica.active_build == 1);
+            assert_eq!(has_active_build, builds != PartitionBuilds::Mixed, "{builds:?}");
+        });
+    }
+}
+
+#[test]
 fn shared_flow_of_the_old_build_reads_no_entry_of_the_new_one() {
     Trio::run_planned(one_build_of_shelves(), async |trio| {
         trio.cluster().hand_over(1, 0);

@@ -31,7 +31,6 @@ const HOLD: Duration = Duration::from_secs(3);
 const SHORT_FLOW: Duration = Duration::from_millis(150);
 /// The amount by which a purse may be overdrawn.
 const CREDIT: i64 = 100;
-const LEVEL_WITHOUT_TRANSACTIONS: u32 = 12;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Overdrawn {

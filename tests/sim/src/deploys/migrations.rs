@@ -1,6 +1,4 @@
 //! Uses objects with a migrated or removed field while the builds change (invariant I47).
-//!
-//! The invariant needs feature level 14. Every simulated cluster is founded at the newest level.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
 //! Lost disks without an operator.
 
 use abide::testing::cluster::ClusterPlan;
+use abide_engine::cluster::ReadyScope;
 use abide_model::command::{JoinNode, NodeInfo};
 
 use super::*;
@@ -54,7 +55,10 @@ fn node_with_lost_disks_is_ready_once_it_has_all_votes() {
     with_three_nodes(async |cluster| {
         cluster.replace_disks(2, false);
         cluster.start(2);
-        until("the node is ready", || cluster.known(2).is_some_and(|view| view.check_ready(2).is_ok())).await;
+        until("the node is ready", || {
+            cluster.known(2).is_some_and(|view| view.check_readiness(2, ReadyScope::All).is_ok())
+        })
+        .await;
         let reports = cluster.known(2).unwrap().statuses();
         let replicas = reports.values().flat_map(|report| &report.status.replicas);
         let groups: Vec<_> = replicas.filter_map(|replica| replica.members.clone()).collect();

@@ -64,8 +64,7 @@ pub(crate) struct WireAttempt {
     pub(crate) awaited: bool,
     #[prost(message, optional, tag = "16")]
     pub(crate) last_failure: Option<Failure>,
-    /// The collections of the object, each as the change that would create it. Builds before feature level 13 ignore
-    /// them.
+    /// The collections of the object, each as the change that would create it.
     #[prost(message, repeated, tag = "17")]
     pub(crate) collections: Vec<CollectionChange>,
     /// Whether `collections` omits the entries, which the delegate reads from its own replica.
@@ -114,7 +113,7 @@ pub(crate) struct WireAttemptEvent {
     pub(crate) index: u32,
     #[prost(message, optional, tag = "2")]
     pub(crate) entry: Option<JournalRow>,
-    /// Replaces the other fields: the attempt must end. Since [`abide_model::level::HANDOVERS`].
+    /// Replaces the other fields: the attempt must end.
     #[prost(enumeration = "abide_model::handover::DrainMode", optional, tag = "3")]
     pub(crate) drain_mode: Option<i32>,
 }

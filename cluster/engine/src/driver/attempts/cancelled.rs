@@ -6,7 +6,6 @@
 
 use abide_model::command::{Append, Body, Command, Form};
 use abide_model::id::InvocationId;
-use abide_model::level;
 use abide_model::protocol::{Code, Notification, NotificationId, SIGNAL_CANCEL};
 use abide_model::table::{InvocationRow, Invocations, JournalRow, Journals, Status};
 use abide_model::view::{RawView, ReadError, View as _};
@@ -33,7 +32,6 @@ impl Attempts {
         };
 
         let may_end = row.has_no_earlier_run()
-            && replicas.features() >= u32::from(level::UNSTARTED_CANCELS)
             // The next leader reviews the attempt again.
             && !self.finishing.is_closed(partition);
         if !may_end {

@@ -18,7 +18,6 @@ use abide_model::command::{AttemptFailed, Body, Command, Form, Next};
 use abide_model::error::NO_CODE;
 use abide_model::handover::DrainMode;
 use abide_model::id::{InvocationId, NodeId, ObjectId, PartitionId};
-use abide_model::level;
 use abide_model::protocol::Failure;
 use abide_model::table::JournalRow;
 use abide_sdk::Registry;
@@ -38,15 +37,13 @@ use crate::driver::load::{self, journal};
 use crate::driver::replicas::Replicas;
 pub(crate) use entries::{DelegatedCollections, UnsentVersion};
 
-/// The released name of this module, which the log filters of operators may contain.
-const LOG_TARGET: &str = "abide_engine::driver::attempts::loans";
 /// Maximum number of queued messages to or from one attempt. Exceeding it ends the delegation.
 const QUEUED_MAX: usize = 4_096;
 /// Maximum number of attempts delegated to one node. Each holds a request open, and two nodes allow only 4,096 of those.
 /// Further attempts wait as if no node had their code.
 const DELEGATED_MAX: usize = 1_024;
 /// Largest attempt that is delegated, with its journal, state and entries: it travels as one request. A larger one waits for
-/// its code here. Builds before feature level 9 accept requests of up to 32 MiB.
+/// its code here.
 const DELEGATION_BYTES_MAX: usize = 30 << 20;
 /// Delay before the attempt that follows a broken delegation.
 const PAUSE_MS: u64 = 500;
@@ -216,10 +213,6 @@ impl Delegations {
         };
         let reports = cluster.statuses();
         let now = Instant::now();
-        // Earlier builds would ignore the collections of a delegation.
-        let reads_entries = |status: &NodeStatus| {
-            start.collections.is_none() || status.features >= u32::from(level::COLLECTION_CHANGES)
-        };
         let mut able: Vec<NodeId> = reports
             .iter()
             .filter(|(node, report)| {
@@ -227,7 +220,6 @@ impl Delegations {
                     && report.is_alive(now)
                     && !report.status.stopping
                     && has_code(&report.status)
-                    && reads_entries(&report.status)
                     && has_room(**node)
             })
             .map(|(node, _)| *node)
@@ -382,14 +374,10 @@ impl Attempts {
         if let Some(node) = self.delegations.choose_delegate(&self.cluster, &start) {
             let has_replica =
                 self.cluster.statuses().get(&node).is_some_and(|report| has_replica(&report.status, partition));
-            let delegate = match self.cluster.statuses().get(&node).map_or(0, |report| report.status.features) {
-                features if features < level::DELEGATED_VERSIONS.into() => DelegateKind::OlderBuild,
-                _ if has_replica => DelegateKind::WithReplica,
-                _ => DelegateKind::WithoutReplica,
-            };
+            let delegate = if has_replica { DelegateKind::WithReplica } else { DelegateKind::WithoutReplica };
             let collections = DelegatedCollections::read(replicas.view(partition), &start, has_replica);
             if let Some(collections) = check_read(partition, collections)? {
-                tracing::debug!(target: LOG_TARGET, %invocation, %node, version = start.version, "delegating an attempt to a node with its code");
+                tracing::debug!(%invocation, %node, version = start.version, "delegating an attempt to a node with its code");
                 self.metrics.attempt_lent();
                 check_read(
                     partition,
@@ -424,7 +412,7 @@ impl Attempts {
             let failure = delegation.failure(partition);
             if is_recalled && attempt.is_multiple_of(ATTEMPTS_PER_WARNING) {
                 let cause = &failure.message;
-                tracing::warn!(target: LOG_TARGET, %invocation, attempt, %cause, "restarted a lent shared flow");
+                tracing::warn!(%invocation, attempt, %cause, "restarted a lent shared flow");
             }
             let body = Body::AttemptFailed(AttemptFailed {
                 id: Bytes::copy_from_slice(&invocation.to_bytes()),

@@ -11,7 +11,6 @@ use abide_model::command::{Body, Form, Target};
 use abide_model::effect::Effect;
 use abide_model::handover::{DrainMode, DrainingAttempt};
 use abide_model::id::{InvocationId, PartitionId};
-use abide_model::level;
 use abide_model::table::{Invocations, Status};
 use abide_model::view::View as _;
 use abide_partition::Input;
@@ -119,8 +118,8 @@ impl FinishingAttempt {
 
 impl Attempts {
     /// Returns whether attempts can outlast a leadership.
-    pub(crate) fn can_hand_over(&self, replicas: &Replicas) -> bool {
-        replicas.features() >= u32::from(level::HANDOVERS) && self.finishing.relayer.get().is_some()
+    pub(crate) fn can_hand_over(&self) -> bool {
+        self.finishing.relayer.get().is_some()
     }
 
     /// Starts no further attempts in a partition that this node leads, and lists its running flows for
@@ -131,11 +130,8 @@ impl Attempts {
             return Ok(());
         }
         self.finishing.closed.insert(partition, Vec::new());
-        // An older build would misread a drain request for a delegated attempt.
-        let covers_delegated = self.can_hand_over(replicas);
         for id in self.started(|id| replicas.partition_of(id.partition_key) == partition) {
-            if (covers_delegated || !self.delegations.is_delegated(id))
-                && let Some(row) = check_read(partition, replicas.view(partition).get::<Invocations>(&id))?
+            if let Some(row) = check_read(partition, replicas.view(partition).get::<Invocations>(&id))?
                 && let Some(target) = row.target.as_ref().filter(|target| target.form() == Form::Flow)
                 && matches!(row.status, Some(Status::Running(_)))
                 // The flow of a named timer has its slot before it starts. Its confirmation makes it due again.

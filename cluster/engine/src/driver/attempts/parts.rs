@@ -11,7 +11,6 @@ use abide_model::effect::Work;
 use abide_model::error::HANDLER_HELD;
 use abide_model::hold::{CodeSite, HoldCause};
 use abide_model::id::InvocationId;
-use abide_model::level::{self, FeatureLevel};
 use abide_model::protocol::Failure;
 use bytes::Bytes;
 
@@ -54,7 +53,7 @@ impl QueuedParts {
     }
 
     pub(super) fn report_held(&mut self, holds: &KnownHolds, replicas: &mut Replicas) -> Result<(), Fatal> {
-        if self.parts.is_empty() || !FeatureLevel(replicas.features()).has(level::HELD_PARTS) {
+        if self.parts.is_empty() {
             return Ok(());
         }
         let mut rest = self.parts.range((self.unchecked.map_or(Bound::Unbounded, Bound::Included), Bound::Unbounded));

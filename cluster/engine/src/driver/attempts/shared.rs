@@ -1,8 +1,8 @@
 //! Keeps the entries that shared flows read current.
 //!
-//! The driver sends a flow the newest version of its object before each event that can end a wait. A delegate of an
-//! older build cannot receive one. Its attempt starts again, but only when it would use the old entries, because a
-//! restart aborts its running steps.
+//! The driver sends a flow the newest version of its object before each event that can end a wait. A delegate without
+//! a replica cannot receive a version that exceeds one request. Its attempt starts again, but only when it would use the
+//! old entries, because a restart aborts its running steps.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +47,6 @@ enum AttemptPlace {
 pub(super) enum DelegateKind {
     WithReplica,
     WithoutReplica,
-    OlderBuild,
 }
 
 pub(super) fn shared_object(start: &StartAttempt) -> Option<&ObjectId> {
@@ -118,7 +117,6 @@ impl SharedFlows {
                         Some(DelegatedVersion { applied: Some(applied), ..DelegatedVersion::default() })
                     }
                     DelegateKind::WithoutReplica => DelegatedVersion::read(view, &flow.object, row.collections)?,
-                    DelegateKind::OlderBuild => None,
                 };
                 if version.is_some() {
                     *unsent.lock() = version;
@@ -161,6 +159,7 @@ impl SharedFlows {
 mod tests {
     use std::sync::Arc;
 
+    use abide_model::collection::CollectionRow;
     use abide_model::command::Append;
     use abide_model::id::PartitionKey;
     use abide_model::protocol::RawMessage;
@@ -177,17 +176,18 @@ mod tests {
         Write { key: T::encode_key(key), op: WriteOp::Put(T::encode_value(value)) }
     }
 
-    /// Delegates a flow at version 1 of its object, and sends it a result at `version`.
+    /// Delegates a flow at version 1 of its object, and sends it a result at `version`, which is too large to send.
     fn after_result(version: u64) -> SharedFlows {
         let object = ObjectId { service: "Room".into(), key: "a".into() };
-        let row = ObjectRow { state: Some(StateVersion { version, writer: 0 }), ..ObjectRow::default() };
+        let collections = vec![CollectionRow { bytes: 1 << 30, ..CollectionRow::default() }];
+        let row = ObjectRow { state: Some(StateVersion { version, writer: 0 }), collections, ..ObjectRow::default() };
         let invocation = InvocationRow { journal_len: 4, ..InvocationRow::default() };
         let mut view = Overlay::new(0, Arc::new(MemState::new()));
         view.apply(vec![put::<Objects>(&object, &row), put::<Invocations>(&ID, &invocation)]);
         let place = AttemptPlace::DelegatedAttempt {
             journal_len: 1,
             had_collections: true,
-            delegate: DelegateKind::OlderBuild,
+            delegate: DelegateKind::WithoutReplica,
             unsent: Arc::default(),
         };
         let flow = SharedFlow { object, version: Some(StateVersion { version: 1, writer: 0 }), place };
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn attempt_on_older_build_after_a_change_restarts_only_to_read_or_to_begin_a_step() {
+    fn attempt_after_an_oversized_change_restarts_only_to_read_or_to_begin_a_step() {
         let changed = after_result(2);
         let unchanged = after_result(1);
         for code in [Code::READ_ENTRIES, Code::RUN] {

@@ -124,7 +124,7 @@ impl DueSchedules {
                     continue;
                 }
                 schedule_code::allow_late_run(&mut row, &self.cluster, now);
-                let fire = self.runner.fire(&row, now, replicas.features());
+                let fire = self.runner.fire(&row, now);
                 runs += fire.runs.len();
                 let offset = row.definition.as_ref().and_then(|definition| zone_offset(&definition.spec, fire.next));
                 replicas.propose(partition, schedule_command(id, ScheduleAction::Fire(fire), offset))?;

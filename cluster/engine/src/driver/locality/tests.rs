@@ -69,7 +69,6 @@ async fn limit_follows_the_other_leading_drivers() {
     let beside = |other| limits(NodeState::Active, &status(&[0, 2, 4], &[900]), other);
     assert_eq!(beside(status(&[1, 3, 5], &[400])), [516]);
     assert_eq!(beside(status(&[1, 3, 5], &[0, 400])), [516], "the idle driver leads nothing");
-    assert_eq!(beside(status(&[1, 3, 5], &[])), [KEPT_LOAD_MIN], "an older build");
     assert_eq!(beside(status(&[], &[0])), [SOLE_DRIVER_LOAD_MAX]);
     let two_drivers = status(&[0, 1], &[800, 400]);
     assert_eq!(limits(NodeState::Active, &two_drivers, status(&[2], &[40])), [66, 66]);

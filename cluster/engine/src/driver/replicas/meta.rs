@@ -17,12 +17,7 @@ impl Replicas {
 
     /// Publishes the meta tables to the node if they changed. Only the first driver has them.
     pub(crate) fn publish_meta(&mut self, host: &HostQueue) -> Result<(), Fatal> {
-        if !std::mem::take(&mut self.meta_changed) {
-            return Ok(());
-        }
-        if !self.settings.meta {
-            // A node without a cluster, as in `abide::testing`, has no older peers.
-            host.handle().format().set_features(self.features);
+        if !std::mem::take(&mut self.meta_changed) || !self.settings.meta {
             return Ok(());
         }
         let Some(meta) = self.get(PartitionId::META) else { return Ok(()) };
@@ -42,8 +37,6 @@ impl Replicas {
         self.cluster.set_wanted(wanted);
         self.follow_meta()?;
         host.handle().format().set_state_bytes_max(self.quotas().state_bytes);
-        // The handler threads come last, because every driver must know a level before its commands arrive.
-        host.handle().format().set_features(self.features);
         Ok(())
     }
 
@@ -52,7 +45,7 @@ impl Replicas {
         self.meta_revision = self.cluster.wanted_revision();
         let quotas = self.quotas();
         self.open.values_mut().for_each(|local| local.partition.set_quotas(quotas));
-        self.raise_features(self.cluster.wanted().cluster.features)
+        self.raise_features(self.cluster.level().0)
     }
 
     /// Returns whether no replica of this driver has other members.

@@ -29,7 +29,7 @@ pub(crate) struct IndexView {
 /// Which copy of a send the leader received. `since` is an index that was applied before the first copy left.
 #[derive(Debug)]
 pub(crate) enum SendCopy {
-    /// No other copy exists, or an older node sent it without an index.
+    /// No other copy exists, or its sender knew no index.
     Unchecked,
     /// A forwarded first copy. If a retry may have overtaken it, it is dropped and `start_over` receives a newer index.
     First { since: u64, start_over: oneshot::Sender<u64> },

@@ -160,7 +160,7 @@ fn status_of_the_first_driver_lists_the_replicas_of_all() {
 fn feature_level_reaches_the_other_driver_before_its_next_proposal() {
     let mut node = Siblings::new(100);
     let replicas = &mut node.drivers[1].replicas;
-    assert_eq!(replicas.features(), 0);
+    assert_eq!(replicas.features(), u32::from(abide_model::codec::FLOOR));
     replicas.propose(PartitionId(1), Command::new(Body::FireTimers(abide_model::command::FireTimers {}))).unwrap();
     assert_eq!(replicas.features(), abide_model::codec::features());
 }

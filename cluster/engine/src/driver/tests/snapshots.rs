@@ -121,11 +121,12 @@ fn startup_removes_unused_generations() {
 #[test]
 fn restored_level_cluster_not_founded_is_adopted_and_kept() {
     let (mut driver, host) = driver(MemState::new(), Writers::InPlace);
-    for level in [9, 8] {
+    let newest = abide_model::codec::features();
+    for level in [newest, newest - 1] {
         Driver::adopt_restored_level(std::slice::from_mut(&mut driver), &Cluster::new(FOUNDER), level).unwrap();
     }
     driver.lead().unwrap();
-    assert_eq!(driver.replicas.features(), 9);
+    assert_eq!(driver.replicas.features(), newest);
     host.stop();
 }
 

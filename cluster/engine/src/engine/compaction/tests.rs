@@ -1,6 +1,5 @@
 use std::sync::Arc;
 
-use abide_model::codec::LEVEL_12;
 use abide_model::command::{Body, JoinNode, MetaAction, MetaCommand, NodeInfo};
 use abide_peer::{Declined, RequestError};
 use abide_sdk::Registry;
@@ -12,10 +11,10 @@ use crate::cluster::{PeerRequester, RequestFailure};
 use crate::engine::PeerAccess;
 use crate::headless::{Counter, Headless};
 
-/// Declines every request, as a build does that does not know its type.
-struct OlderNode;
+/// Declines every request.
+struct DecliningNode;
 
-impl PeerRequester for OlderNode {
+impl PeerRequester for DecliningNode {
     fn request(&self, _: NodeId, _: Request, _: Duration) -> BoxFuture<'_, Result<PeerResponse, RequestFailure>> {
         let declined = Declined { code: 1, message: "unknown request type".to_owned() };
         Box::pin(std::future::ready(Err(crate::transport::failed(RequestError::Declined(declined)))))
@@ -23,14 +22,14 @@ impl PeerRequester for OlderNode {
 }
 
 #[tokio::test]
-async fn compaction_with_an_older_member_names_it_and_compacts_the_others() {
-    let features = u32::from(LEVEL_12);
-    let node = Headless::founded_at(Registry::builder().bind::<Counter>().build(), features).await;
+async fn compaction_with_an_unreachable_member_names_it_and_compacts_the_others() {
+    let features = abide_model::codec::features();
+    let node = Headless::founded(Registry::builder().bind::<Counter>().build()).await;
     let cluster = node.engine.cluster().clone();
     let info = NodeInfo {
-        store_uuid: "older".into(),
+        store_uuid: "other".into(),
         address: "localhost:2".into(),
-        build: "older".into(),
+        build: "other".into(),
         features,
         ..NodeInfo::default()
     };
@@ -41,7 +40,7 @@ async fn compaction_with_an_older_member_names_it_and_compacts_the_others() {
     }
 
     let runtime = tokio::runtime::Handle::current().into();
-    let peers = PeerAccess { requester: Arc::new(OlderNode), runtime, leader_patience: CATCH_UP_TIMEOUT };
+    let peers = PeerAccess { requester: Arc::new(DecliningNode), runtime, leader_patience: CATCH_UP_TIMEOUT };
     let partitions = node.engine.partitions();
     let router = RequestRouter::new(
         abide_sdk::Registry::default(),
@@ -52,7 +51,7 @@ async fn compaction_with_an_older_member_names_it_and_compacts_the_others() {
         Some(peers),
     );
     let report = Compactor::new(router.clone(), PartitionReader::new(router)).run().await;
-    let failed = [(NodeId(2), "the node is unreachable, or its build cannot compact".to_owned())].into();
+    let failed = [(NodeId(2), "the node is unreachable".to_owned())].into();
     assert_eq!(report, CompactionReport { compacted: vec![NodeId(1)], failed });
     node.stop().unwrap();
 }

@@ -12,9 +12,9 @@ use abide_macros::boxed;
 use abide_model::erasure::{ErasureId, KeySelection, UnauditedRow};
 use abide_model::hold::{ErasedKeys, HoldScope};
 use abide_model::id::{Millis, PartitionId, PartitionKey};
+use abide_model::table;
 use abide_model::table::Table as _;
 use abide_model::view::{RawView, ReadError, View as _};
-use abide_model::{level, table};
 use futures_util::future::join;
 use tokio::time::{sleep, timeout};
 
@@ -128,7 +128,7 @@ impl Erasures {
     async fn key_records(&self) -> Result<Vec<KeyRecord>, EngineError> {
         let mut holds = self.holds.list();
         holds.extend(self.router.host().containment().crashes().records());
-        if self.router.cluster().level().has(level::HOLDS) {
+        if self.router.cluster().has_meta_tables() {
             let stored = self.reader.read_local(PartitionId::META, |view| view.get::<table::Holds>(&())).await?;
             let stored = stored.unwrap_or_default();
             holds.extend(stored.holds.into_iter().chain(stored.suspects));

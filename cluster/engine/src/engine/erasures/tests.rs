@@ -16,9 +16,6 @@ async fn erasure_clears_the_memory_and_is_audited_without_its_key() {
     let headless = Headless::founded(Registry::builder().bind::<Counter>().build()).await;
     let engine = &headless.engine;
     let erasures = engine.erasures();
-    while !engine.access().has_tables() {
-        sleep(POLL_MIN).await;
-    }
     let mut flow = None;
     for (key, handler, input) in
         [("bob", "add", "1"), (ADA, "refuse", "\"no\""), (ADA, "add", "1"), (ADA, "slowly", "1")]
@@ -60,9 +57,6 @@ async fn erasure_clears_the_memory_and_is_audited_without_its_key() {
 async fn holds_of_erased_keys_end_without_the_backlog_in_memory() {
     let headless = Headless::founded(Registry::builder().bind::<Counter>().build()).await;
     let erasures = headless.engine.erasures();
-    while !headless.engine.access().can_rotate_key() {
-        sleep(POLL_MIN).await;
-    }
     for key in ["ada", "adam", "bob.1", "bobé"] {
         erasures.holds.pause(HoldScope::parse(&format!("Counter/{key}/*")).unwrap(), String::new()).await.unwrap();
     }

@@ -38,7 +38,6 @@ impl Feeds {
             return Err(EngineError::invalid(format!("the limit must be 1 to {FEED_PAGE_CHANGES_MAX}, not {limit}")));
         }
         let _in_flight = self.readers.try_acquire().map_err(|_| Refusal::Overloaded)?;
-        self.check_level()?;
         let cursor = self.cursor(service, after)?;
         let deadline = Instant::now() + wait.min(WAIT_MAX);
         loop {

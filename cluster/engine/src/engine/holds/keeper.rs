@@ -71,20 +71,13 @@ impl Holds {
         }
     }
 
-    /// Moves this node's records of deaths into the meta group. While older nodes are members, quarantines stay local.
+    /// Moves this node's records of deaths into the meta group. They stay local until it has the meta tables.
     #[boxed]
     pub async fn report_deaths(&self, widen_at: u32) -> Result<(), Refusal> {
         for hold in self.containment().holds().own() {
-            match hold.cause() {
-                HoldCause::Quarantined | HoldCause::Suspected if self.can_store() => {
-                    self.change(HoldAction::Put(hold.clone()), widen_at).await?;
-                    self.containment().remove_local(&HoldAction::Lift(hold));
-                }
-                // The record stays in the file, where the next start counts it.
-                HoldCause::Suspected if !self.router.cluster().wanted().nodes.is_empty() => {
-                    self.containment().holds().remove_local(&HoldAction::Lift(hold));
-                }
-                _ => {}
+            if matches!(hold.cause(), HoldCause::Quarantined | HoldCause::Suspected) && self.can_store() {
+                self.change(HoldAction::Put(hold.clone()), widen_at).await?;
+                self.containment().remove_local(&HoldAction::Lift(hold));
             }
         }
         Ok(())

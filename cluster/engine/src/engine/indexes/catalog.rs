@@ -9,10 +9,10 @@ use abide_host::Refusal;
 use abide_macros::boxed;
 use abide_model::command::Body;
 use abide_model::effect::Answer;
+use abide_model::error;
 use abide_model::id::{Millis, NodeId, PartitionId};
 use abide_model::index::{IndexCommand, IndexDefinition, IndexDefinitionRow, IndexId, IndexOrigin, IndexPhase};
 use abide_model::table::IndexDefinitions;
-use abide_model::{error, level};
 use futures_util::future::try_join_all;
 
 use super::read::PEER_TIMEOUT;
@@ -77,8 +77,7 @@ impl Indexes {
             count_rejection("definition");
             EngineError::invalid(error.to_string())
         })?;
-        self.check_level()?;
-        let Some(upgraded) = self.upgraded(&definition) else {
+        let Some(upgraded) = definition.upgraded() else {
             return self.propose_all(IndexCommand::adding(definition, origin)).await;
         };
         // The earlier version answers during an upgrade, and must not stay public against the operator's order.
@@ -101,7 +100,6 @@ impl Indexes {
         if versions.is_empty() {
             return Err(self.unknown(stored_name, name, all.iter().map(|stored| &stored.definition)));
         }
-        self.check_level()?;
         if self.drop_undeclared(versions).await? == 0 {
             let text =
                 format!("a running node declares the index `{name}` of `{service}`: deploy code without it first");
@@ -117,7 +115,7 @@ impl Indexes {
         for stored in &versions {
             self.propose_all(IndexCommand::dropping(stored.definition.clone())).await?;
             // Another node may have started the upgrade after the versions were listed.
-            if let Some(upgraded) = self.upgraded(&stored.definition).filter(|_| stored.origin != IndexOrigin::Code) {
+            if let Some(upgraded) = stored.definition.upgraded().filter(|_| stored.origin != IndexOrigin::Code) {
                 self.propose_all(IndexCommand::dropping(upgraded)).await?;
             }
         }
@@ -181,10 +179,6 @@ impl Indexes {
 
     pub(super) async fn rows_of(&self, partition: PartitionId) -> Result<Vec<IndexDefinitionRow>, Refusal> {
         self.0.reader.leader_table::<IndexDefinitions>(partition).await
-    }
-
-    pub(super) fn check_level(&self) -> Result<(), EngineError> {
-        Ok(self.0.router.host().format().level().require(level::INDEXES, "without indexes")?)
     }
 
     /// Applies a command to one partition after the other, so the first one decides between two indexes of one name.

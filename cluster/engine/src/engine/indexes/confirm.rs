@@ -42,7 +42,6 @@ impl Indexes {
 
     /// Adds a unique index if it is missing, and returns once it checks new values.
     pub(crate) async fn confirm(&self, definition: &IndexDefinition) -> Result<(), EngineError> {
-        self.check_level()?;
         loop {
             let rows = self.maintained_rows(definition).await?;
             if rows.len() < self.partitions().count() {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use abide_macros::boxed;
+use abide_model::backoff::Backoff;
 use abide_model::index::{IndexCommand, IndexDefinition, IndexId, IndexOrigin};
 use futures_util::future::join3;
 use tokio::time::sleep;
@@ -44,13 +45,14 @@ impl Indexes {
 
     async fn keep_declared(&self) {
         let mut sent = BTreeSet::new();
-        let mut pause = RETRY_MIN;
+        let mut backoff = Backoff::new(RETRY_MIN, CHECK_INTERVAL);
+        let mut pause = backoff.next_pause();
         loop {
             sleep(pause).await;
             match self.declare_all(&mut sent).await {
                 Ok(()) => pause = CHECK_INTERVAL,
                 // The first tries often precede the elections.
-                Err(_) if pause < CHECK_INTERVAL => pause = (pause * 2).min(CHECK_INTERVAL),
+                Err(_) if pause < CHECK_INTERVAL => pause = backoff.next_pause(),
                 Err(error) => tracing::warn!(%error, "cannot check or add the declared indexes"),
             }
         }
@@ -58,7 +60,6 @@ impl Indexes {
 
     /// Each process sends one command even for a complete index, so that the partitions know which version ran last.
     async fn declare_all(&self, sent: &mut BTreeSet<IndexId>) -> Result<(), EngineError> {
-        self.check_level()?;
         let stored = self.list().await?;
         let mut result = Ok(());
         for declared in &self.0.declared {

@@ -267,7 +267,7 @@ impl LiveQuery {
         self.last.is_none()
             || topics[CATALOG_PARTITION.0 as usize].definition.signal.has_changed_after(time)
             // The topic does not cover the version that replaces this one.
-            || indexes.upgraded(&scan.definition).is_some()
+            || scan.definition.upgraded().is_some()
             || !indexes.is_public_deployment(&scan.definition.service)
     }
 }

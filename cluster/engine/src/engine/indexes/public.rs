@@ -19,7 +19,7 @@ impl Indexes {
         if self.is_native(service) {
             let declared = self.0.declared.iter().filter(|declared| declared.is_public);
             public.extend(declared.map(|declared| declared.definition.clone()));
-        } else if has_state && self.is_public_deployment(service) && self.check_level().is_ok() {
+        } else if has_state && self.is_public_deployment(service) {
             let stored = self.usable_rows().await?.into_iter();
             public.extend(stored.filter(|row| row.origin() == IndexOrigin::OperatorPublic).map(|row| row.definition));
         }

@@ -62,31 +62,25 @@ impl Indexes {
     ) -> Result<Vec<ScanResult>, EngineError> {
         let mut deadline = Instant::now() + READY_PATIENCE;
         loop {
-            let refusal = match self.check_level() {
-                Ok(()) => {
-                    let opens: Vec<_> = reads.iter().map(|read| self.open(scan, read)).collect();
-                    let results = self.run_scans(scan, try_join_all(opens).await?).await?;
-                    if let Some(rename) = results.iter().find_map(|result| result.hidden_by.as_ref()) {
-                        count_rejection("not_ready");
-                        return Err(renamed(scan, rename));
-                    }
-                    if results.iter().all(|result| result.source() != ScanSource::Unready) {
-                        return Ok(results);
-                    }
-                    let is_missing = results.iter().any(|result| result.backfilled.is_none());
-                    if is_missing && self.restore_missing(scan).await? && Instant::now() < deadline {
-                        continue;
-                    }
-                    if results.iter().any(|result| result.backfilled > Some(LONG_BACKFILL)) {
-                        deadline = Instant::now();
-                    }
-                    not_ready(scan, &results)
-                }
-                Err(refusal) => refusal,
-            };
+            let opens: Vec<_> = reads.iter().map(|read| self.open(scan, read)).collect();
+            let results = self.run_scans(scan, try_join_all(opens).await?).await?;
+            if let Some(rename) = results.iter().find_map(|result| result.hidden_by.as_ref()) {
+                count_rejection("not_ready");
+                return Err(renamed(scan, rename));
+            }
+            if results.iter().all(|result| result.source() != ScanSource::Unready) {
+                return Ok(results);
+            }
+            let is_missing = results.iter().any(|result| result.backfilled.is_none());
+            if is_missing && self.restore_missing(scan).await? && Instant::now() < deadline {
+                continue;
+            }
+            if results.iter().any(|result| result.backfilled > Some(LONG_BACKFILL)) {
+                deadline = Instant::now();
+            }
             if Instant::now() >= deadline {
                 count_rejection("not_ready");
-                return Err(refusal);
+                return Err(not_ready(scan, &results));
             }
             sleep(READY_PAUSE).await;
         }

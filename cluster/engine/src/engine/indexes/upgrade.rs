@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use abide_model::backoff::Backoff;
 use abide_model::index::{IndexCommand, IndexDefinition, IndexOrigin};
-use abide_model::level;
 use tokio::time::sleep;
 
 use super::declare::CHECK_INTERVAL;
@@ -22,9 +21,6 @@ impl Indexes {
         let mut backoff = Backoff::new(PAUSE_MIN, CHECK_INTERVAL);
         loop {
             sleep(backoff.next_pause()).await;
-            if !self.0.router.host().format().level().has(level::LENIENT_TIMES) {
-                continue;
-            }
             // Other reports cover a partition that does not respond.
             let Ok(stored) = self.list().await else { continue };
             let mut is_done = true;
@@ -55,10 +51,5 @@ impl Indexes {
             Some(new) if new.maintained_partitions() >= needed => Ok(()),
             _ => self.propose_all(IndexCommand::upgrading(upgraded)).await,
         }
-    }
-
-    /// Returns the upgraded version if every node can maintain it.
-    pub(super) fn upgraded(&self, definition: &IndexDefinition) -> Option<IndexDefinition> {
-        definition.upgraded().filter(|_| self.0.router.host().format().level().has(level::LENIENT_TIMES))
     }
 }

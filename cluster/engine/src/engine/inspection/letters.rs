@@ -10,7 +10,7 @@ use super::{Inspection, PAGE_TIME, parse_cursor};
 use crate::request::EngineError;
 
 /// A page of dead letters, with the cursor of the next one.
-pub(in crate::engine) type LetterPageResult = Result<Page<Letter, String>, EngineError>;
+type LetterPageResult = Result<Page<Letter, String>, EngineError>;
 
 impl Inspection {
     /// Returns up to `limit` dead letters, oldest first within each partition.

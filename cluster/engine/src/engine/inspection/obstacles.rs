@@ -73,7 +73,7 @@ impl Inspection {
         }
     }
 
-    /// Queries the partition's leader for the limit at which the attempt queues. An older leader reports none.
+    /// Queries the partition's leader for the limit at which the attempt queues.
     pub(super) async fn slot_wait(&self, id: InvocationId) -> Option<Cause> {
         let leader = self.leader(id)?;
         let response = if leader == self.router.cluster().node() {

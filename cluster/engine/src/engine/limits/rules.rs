@@ -5,7 +5,6 @@ use abide_macros::boxed;
 use abide_model::command::{Body, Control, MetaAction, MetaCommand};
 use abide_model::effect::Answer;
 use abide_model::id::PartitionId;
-use abide_model::level;
 use abide_model::permit::{Claimant, PermitAction, PermitMessage};
 use abide_model::scope_rule::{self, ScopeRuleCommand, ScopeRulesRow};
 use abide_model::table::ScopeRules;
@@ -32,7 +31,6 @@ impl ClusterLimits {
     /// Changes rules, and returns all of them.
     #[boxed]
     pub async fn change_rules(&self, command: ScopeRuleCommand) -> Result<ScopeRulesRow, EngineError> {
-        self.router.cluster().level().require(level::SCOPE_RULES, "without limit rules")?;
         let body = Body::Meta(MetaCommand::new(MetaAction::ScopeRules(command)));
         if let Answer::Refused(failure) = self.router.propose_in(PartitionId::META, body).await? {
             return Err(failure.into());

@@ -112,7 +112,7 @@ impl Overview {
     /// Checks each led partition once, because a restore is always followed by the start of a node.
     async fn sweep_permits(&self, swept: &mut BTreeSet<PartitionId>) {
         for partition in self.led_partitions() {
-            if swept.contains(&partition) || !self.limits.can_release_permits() {
+            if swept.contains(&partition) {
                 continue;
             }
             // The next round retries a partition that cannot be read.

@@ -34,7 +34,7 @@ struct FailureRate {
 impl FailureRate {
     /// Returns the recent rate of faults if it is high.
     fn if_high(report: &HandlerActivity) -> Option<Self> {
-        Self::above(WARNING_PERCENT, report, report.faults())
+        Self::above(WARNING_PERCENT, report, &report.faulted)
     }
 
     /// Returns the recent rate of `failures`, which are counted by slot, if it reaches `percent`.
@@ -83,7 +83,6 @@ pub(super) fn rates(reports: &[(NodeId, HandlerActivity)], now: Time) -> Vec<Pro
             let rate = FailureRate::above(REFUSED_PERCENT, &total, &total.failed)?;
             (rate, Severity::Note, " were refused by the handler".to_owned(), &total.last_refusal)
         };
-        // Older builds report no message.
         let latest = match message.as_str() {
             "" => String::new(),
             message => format!(", the latest with “{}”", shortened(message)),
@@ -192,6 +191,7 @@ mod tests {
                 report.ended[29 - age] = *ended;
                 report.failed[29 - age] = *failed;
             }
+            report.faulted = report.failed.clone();
             (NodeId(node), report)
         });
         rates(&reports.collect::<Vec<_>>(), Time::default()).pop().map(|row| (row.severity, row.cause))
@@ -208,8 +208,13 @@ mod tests {
 
     #[test]
     fn cancellations_do_not_dilute_the_share_of_faults() {
-        let report =
-            HandlerActivity { ended: vec![100], cancelled: vec![90], failed: vec![3], ..HandlerActivity::default() };
+        let report = HandlerActivity {
+            ended: vec![100],
+            cancelled: vec![90],
+            failed: vec![3],
+            faulted: vec![3],
+            ..HandlerActivity::default()
+        };
         let rows = rates(&[(NodeId(1), report.clone()), (NodeId(2), report)], Time::default());
         assert_eq!(rows[0].cause, "6 of the last 20 calls failed");
     }

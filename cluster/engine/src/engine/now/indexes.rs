@@ -10,7 +10,6 @@ use abide_api::{IndexStatus, IndexSummary, IndexUsage, ProblemKind, ProblemRow, 
 use abide_macros::boxed;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::index::{IndexDefinition, IndexId, IndexOrigin};
-use abide_model::level;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -21,7 +20,7 @@ use crate::engine::StoredIndex;
 use crate::engine::indexes::IndexMigration;
 use crate::request::{EngineError, Freshness};
 
-/// Time in ms that a new node or index gets for elections, the feature level and a short backfill.
+/// Time in ms that a new node or index gets for elections and a short backfill.
 const GRACE_MS: u64 = 30_000;
 /// Time that other nodes may take to report their indexes.
 const DECLARED_TIMEOUT: Duration = Duration::from_millis(500);
@@ -107,9 +106,7 @@ impl Overview {
     }
 
     fn index_status(&self, index: &StoredIndex) -> IndexStatus {
-        if !self.router.host().format().level().has(level::INDEXES) {
-            IndexStatus::Waiting
-        } else if index.dropping > 0 {
+        if index.dropping > 0 {
             IndexStatus::Dropping
         } else if index.ready + index.building < self.router.partitions() {
             IndexStatus::Missing
@@ -162,11 +159,6 @@ fn problem(index: &IndexSummary, uptime: Duration, now: Millis) -> Option<Proble
         _ if is_starting || is_new || !matches!(index.usage, IndexUsage::Declared | IndexUsage::Operator) => {
             return None;
         }
-        IndexStatus::Waiting => row(
-            Severity::Warning,
-            "the index waits for its feature level, and its queries fail".to_owned(),
-            "upgrade or remove the nodes with an older build; `abide cluster status` shows them".to_owned(),
-        ),
         IndexStatus::Missing => row(
             Severity::Warning,
             format!("the index is missing {progress}, and its queries fail"),
@@ -184,7 +176,7 @@ fn problem(index: &IndexSummary, uptime: Duration, now: Millis) -> Option<Proble
                 "follow it with `abide indexes list --watch`".to_owned(),
             )
         },
-        IndexStatus::Ready | IndexStatus::Unknown => return None,
+        _ => return None,
     })
 }
 
@@ -194,7 +186,7 @@ mod tests {
 
     #[test]
     fn index_problem_after_the_grace_period_depends_on_status_and_usage() {
-        use IndexStatus::{Building, Dropping, Missing, Ready, Waiting};
+        use IndexStatus::{Building, Dropping, Missing, Ready};
         use IndexUsage::{Declared, Operator, Replaced, Unknown, Unused};
         let grace = Duration::from_millis(GRACE_MS);
         let created_at = Some(Time(Millis(0)));
@@ -205,7 +197,6 @@ mod tests {
             (Ready, Unknown, None),
             (Dropping, Unused, None),
             (Building, Declared, Some(Severity::Note)),
-            (Waiting, Declared, Some(Severity::Warning)),
             (Missing, Operator, Some(Severity::Warning)),
             (Ready, Unused, Some(Severity::Warning)),
         ] {

@@ -52,7 +52,8 @@ impl RunningCode {
     /// Returns whether a node can start a new invocation of a stored target.
     fn can_start(&self, service: &str, handler: &str) -> bool {
         let is_kept_here = || self.cluster.own_names().contains(CodeName::Handler { service, handler });
-        self.registry.handler(service, handler).is_ok() || !is_kept_here() && self.peers.may_run(service, handler)
+        self.registry.handler(service, handler).is_ok()
+            || !is_kept_here() && self.peers.define(CodeName::Handler { service, handler })
     }
 
     /// Returns whether a node has a stored target in any version.
@@ -63,7 +64,7 @@ impl RunningCode {
             let descriptor = code.descriptor();
             descriptor.name == service && descriptor.handlers.iter().any(|known| known.name == handler)
         });
-        is_here || self.peers.may_run(service, handler)
+        is_here || self.peers.define(CodeName::Handler { service, handler })
     }
 
     fn is_undeclared(&self, schedule: &ScheduleDefinition) -> bool {
@@ -280,7 +281,6 @@ impl Overview {
             let mut delay = FIRST_CHECK_DELAY;
             loop {
                 sleep(delay).await;
-                self.schedules.mark_declared_schedules().await;
                 let (survey, silent) = self.survey_all().await;
                 let mut present = BTreeSet::new();
                 let kinds = self.stranded(&survey.tally).await;

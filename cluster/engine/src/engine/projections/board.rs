@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use abide_api::{ProjectionStatus, ProjectionSummary, Time};
 use abide_model::id::{Millis, NodeId, PartitionId};
-use abide_model::level;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use metrics::{Counter, Gauge, counter, gauge};
@@ -338,9 +337,6 @@ impl ProjectionBoard {
     }
 
     async fn reports_of_others(&self) -> BTreeMap<NodeId, Vec<ProjectionReport>> {
-        if !self.router.host().format().level().has(level::FEEDS) {
-            return BTreeMap::new();
-        }
         let cluster = self.router.cluster();
         let mut nodes: Vec<_> = cluster.wanted().nodes.keys().copied().collect();
         nodes.retain(|node| *node != cluster.node() && cluster.is_alive(*node));

@@ -5,14 +5,12 @@ use std::collections::BTreeMap;
 use abide_api::{FEED_START, FeedPage, ProjectionStatus, ProjectionSummary};
 use abide_model::feed::{FeedScan, FeedScanEnd};
 use abide_model::id::PartitionKey;
-use abide_model::level;
 use abide_sdk::Registry;
 use serde_json::json;
 
 use self::old::Shelf;
 use super::*;
 use crate::engine::Engine;
-use crate::headless::Headless;
 use crate::sink::memory::MemorySink;
 use crate::testing::cluster::{ClusterPlan, SimulatedCluster};
 
@@ -428,12 +426,4 @@ fn read_without_a_feed_or_with_a_bad_position_is_refused() {
         nodes.create_feed().await;
         assert_eq!(refusal(&next, 1).await, 410);
     });
-}
-
-#[tokio::test]
-async fn feed_before_the_upgrade_of_all_nodes_is_refused() {
-    let node = Headless::founded_at(registry(), u32::from(level::FEEDS) - 1).await;
-    assert_eq!(node.engine.feeds().create("Shelf").await.map_err(status), Err(503));
-    assert_eq!(node.engine.feeds().list().await.unwrap().feeds, []);
-    node.stop().unwrap();
 }

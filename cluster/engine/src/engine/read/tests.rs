@@ -20,7 +20,7 @@ impl PeerRequester for RefusingLeader {
 
 #[tokio::test]
 async fn remote_inspection_outlasts_a_failover_and_reports_other_refusals() {
-    let node = Headless::founded_at(abide_sdk::Registry::default(), abide_model::codec::features()).await;
+    let node = Headless::founded(abide_sdk::Registry::default()).await;
     let cluster = Cluster::new(NodeId(1));
     cluster.leads(PartitionId(0), 1, Some(NodeId(2)));
     let leader = RefusingLeader(Mutex::new(vec![Refusal::Overloaded, Refusal::ShuttingDown, Refusal::Interrupted]));

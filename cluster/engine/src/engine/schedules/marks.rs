@@ -4,7 +4,7 @@ use abide_host::argument::NewArgument;
 use abide_model::command::ScheduleDefinition;
 use abide_model::hold::CodeSite;
 use abide_model::table::ScheduleRow;
-use abide_model::{level, transaction};
+use abide_model::transaction;
 use abide_schedule::Spec;
 use bytes::Bytes;
 
@@ -15,22 +15,6 @@ impl Schedules {
     /// Records that this node's program declares a schedule.
     pub(super) fn note_declaration(&self, name: &str) {
         self.router.cluster().own_names().add(CodeName::Schedule(name));
-        if !self.router.host().format().level().has(level::CODE_MARKS) {
-            self.unmarked.lock().insert(name.to_owned());
-        }
-    }
-
-    /// Marks the schedules that this node declared during an upgrade, once all nodes are upgraded.
-    pub(in crate::engine) async fn mark_declared_schedules(&self) {
-        if !self.router.host().format().level().has(level::CODE_MARKS) {
-            return;
-        }
-        let names = self.unmarked.lock().clone();
-        for name in names {
-            if self.mark_schedule(&name).await.is_ok() {
-                self.unmarked.lock().remove(&name);
-            }
-        }
     }
 
     /// Replaces the later names of a renamed target with the stored ones, which every build knows.
@@ -62,9 +46,6 @@ impl Schedules {
         mut definition: ScheduleDefinition,
         stored: Option<&ScheduleRow>,
     ) -> ScheduleDefinition {
-        if !self.router.host().format().level().has(level::CODE_MARKS) {
-            return definition;
-        }
         let ScheduleDefinition { name, service, handler, key, input, .. } = &definition;
         let was_readable = stored.and_then(|row| row.definition.as_ref()).is_some_and(|known| {
             known.input_was_readable && known.service == *service && known.handler == *handler && known.input == *input

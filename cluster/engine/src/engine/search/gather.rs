@@ -7,7 +7,6 @@ use abide_api::{HandlerHistory, History, InvocationDetails, Series, Status, Time
 use abide_host::Refusal;
 use abide_macros::boxed;
 use abide_model::id::{InvocationId, Millis, NodeId};
-use abide_model::level;
 use abide_model::table::NodeState;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -138,25 +137,14 @@ impl Search {
         })
     }
 
-    /// Sends a request to the other live nodes that know it. A node that does not respond in time has no share.
+    /// Sends a request to the other live nodes. A node that does not respond in time has no share.
     pub(super) async fn gather<T: DeserializeOwned>(&self, request: &ShareRequest) -> BTreeMap<NodeId, Option<T>> {
         let now = Instant::now();
         let mut nodes = self.router.cluster().statuses();
-        nodes.retain(|node, status| {
-            *node != self.router.cluster().node() && status.is_alive(now) && self.has_shares(*node)
-        });
+        nodes.retain(|node, status| *node != self.router.cluster().node() && status.is_alive(now));
         let shares =
             nodes.into_keys().map(|node| async move { (node, self.share(node, request, GATHER_TIMEOUT).await) });
         join_all(shares).await.into_iter().collect()
-    }
-
-    pub(super) fn has_shares(&self, node: NodeId) -> bool {
-        self.router
-            .cluster()
-            .wanted()
-            .nodes
-            .get(&node)
-            .is_none_or(|row| row.features() >= u32::from(level::ACTIVITY_SHARES))
     }
 
     pub(super) async fn share<T: DeserializeOwned>(

@@ -10,9 +10,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use abide_host::{Refusal, watched};
+use abide_model::backoff::Backoff;
 use abide_model::command::{Access, Form, Invoke};
 use abide_model::id::PartitionId;
-use abide_model::level;
 use abide_remote::WATCH_METADATA;
 use abide_sdk::Registry;
 use abide_sdk::service::{Executable, HandlerDescriptor, Payload, ServiceDescriptor};
@@ -77,13 +77,8 @@ pub(super) struct DeployedWatch {
     /// The code that admitted the subscription.
     code: Arc<dyn Executable>,
     /// Present while the last evaluation is unanswered.
-    retry: Option<EvaluationRetry>,
-}
-
-#[derive(Clone, Copy)]
-struct EvaluationRetry {
-    pause: Duration,
-    due_at: Instant,
+    retry_at: Option<Instant>,
+    backoff: Backoff,
 }
 
 impl Watches {
@@ -100,10 +95,10 @@ impl Watches {
                           turn and has the metadata `abide.watch` set to `true`";
             return Err(EngineError::invalid(reason));
         }
-        self.router.host().format().level().require(level::DEPLOYED_WATCHES, "without watches of deployments")?;
         watched::mark(&mut invoke, &*code);
         let registry = self.registry.clone();
-        self.open(partition, invoke, Some(Box::new(DeployedWatch { registry, code, retry: None })))
+        let backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+        self.open(partition, invoke, Some(Box::new(DeployedWatch { registry, code, retry_at: None, backoff })))
     }
 
     /// Returns the time that a deployment has for `invoke`, or zero for a native handler.
@@ -125,8 +120,10 @@ impl DeployedWatch {
     }
 
     pub(super) fn note_evaluation(&mut self, is_unanswered: bool) {
-        let pause = self.retry.map_or(RETRY_PAUSE_MIN, |retry| (2 * retry.pause).min(RETRY_PAUSE_MAX));
-        self.retry = is_unanswered.then(|| EvaluationRetry { pause, due_at: Instant::now() + pause });
+        if !is_unanswered {
+            self.backoff.reset();
+        }
+        self.retry_at = is_unanswered.then(|| Instant::now() + self.backoff.next_pause());
     }
 
     /// Waits until an evaluation is due, and returns the time after which it must start.
@@ -145,7 +142,7 @@ impl DeployedWatch {
     }
 
     async fn wait_for_retry(&self, watches: &Watches) -> Result<(), Refusal> {
-        let Some(EvaluationRetry { due_at, .. }) = self.retry else { return pending().await };
+        let Some(due_at) = self.retry_at else { return pending().await };
         let pause = async move {
             sleep_until(due_at).await;
             Ok(())

@@ -3,11 +3,8 @@
 use abide::prelude::*;
 use abide::testing::{OperatorOrder, OrderAnswer, OrderDeployment, World};
 
-use super::{MINUTE, Report, Task, fill, found, keys_of, open};
-use crate::combined::{Ending, order};
+use super::{Report, Task, fill, found, keys_of, open};
 use crate::{SECOND, assert_fails};
-
-const LEVEL_WITHOUT_INDEXES: u32 = 12;
 
 #[abide::test(bind(Task, Report), partitions = 2, crash_at_every_commit)]
 async fn replay_after_a_change_gets_the_journaled_answers(world: World) {
@@ -38,41 +35,6 @@ async fn bad_query_is_a_terminal(world: World) {
     let oversized = report.list(1_001).await;
     assert!(matches!(oversized, Err(CallError::Domain(Terminal { code: 400, .. }))), "{oversized:?}");
     assert_fails(oversized, "`limit` is 1001");
-}
-
-#[abide::test(bind(Task, Report))]
-async fn flow_below_the_feature_level_shows_the_cause_and_ends_after_the_upgrade(world: World) {
-    let client = world.client();
-    let keys = fill(&client, 2).await;
-    world.lower_feature_level(LEVEL_WITHOUT_INDEXES).await;
-    assert!(matches!(client.find(Task::by_stage()).await, Err(CallError::Overloaded { .. })));
-    let id = client.service::<Report>().list(10).send().await.unwrap().id;
-    world.advance(MINUTE).await;
-    order(&world, id, OperatorOrder::Pause).await;
-    order(&world, id, OperatorOrder::Resume { deployment: OrderDeployment::Latest }).await;
-    // This outlasts the handler's policy and the default one.
-    world.advance(MINUTE * 20).await;
-    let waiting = world.invocation(id).unwrap();
-    assert!(waiting.attempts_failed > 70, "{waiting:#?}");
-    let cause = waiting.summary.last_failure.unwrap().message;
-    assert!(cause.contains("find Task.by_stage") && cause.contains("upgrade them"), "{cause}");
-    world.crash().await;
-    assert_eq!(client.invocation(id).attach::<Vec<String>>().await.unwrap(), keys);
-}
-
-#[abide::test(bind(Task, Report))]
-async fn waiting_query_ends_with_a_timeout_a_cancellation_or_a_kill(world: World) {
-    let report = world.client().service::<Report>();
-    assert_eq!(report.count_briefly().await.unwrap(), Some(0));
-    world.lower_feature_level(LEVEL_WITHOUT_INDEXES).await;
-    assert_eq!(report.count_briefly().await.unwrap(), None);
-    for ending in [Ending::Cancel, Ending::Kill] {
-        let id = report.list(1).send().await.unwrap().id;
-        world.advance(SECOND).await;
-        assert_eq!(world.unfinished().len(), 1);
-        ending.interrupt(&world, id).await;
-        assert!(world.unfinished().is_empty(), "{ending:?}");
-    }
 }
 
 #[abide::test(bind(Task))]

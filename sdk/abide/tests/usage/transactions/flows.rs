@@ -146,15 +146,3 @@ async fn invalid_transaction_of_a_handler_is_reported(world: World) {
     world.settle().await;
     assert!(world.invocation(id).unwrap().summary.last_failure.unwrap().message.contains("set it on the transaction"));
 }
-
-#[abide::test(world = bank(), bind(Teller))]
-async fn transaction_before_its_feature_level_is_refused_and_a_flow_waits(world: World) {
-    let client = world.client();
-    world.lower_feature_level(super::LEVEL_WITHOUT_TRANSACTIONS).await;
-    assert_eq!(super::transfer(&client, 1).await.unwrap_err().code(), 503);
-    let id = client.service::<Teller>().transfer(30).send().await.unwrap().id;
-    world.advance(SECOND).await;
-    assert!(world.invocation(id).unwrap().summary.last_failure.unwrap().message.contains("upgrade"));
-    world.crash().await;
-    assert_eq!(client.invocation(id).attach::<(i64, i64)>().await, Ok((-30, 30)));
-}

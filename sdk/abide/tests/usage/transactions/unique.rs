@@ -4,10 +4,7 @@ use abide::prelude::*;
 use abide::testing::{OperatorOrder, OrderDeployment, World, WorldBuilder};
 use futures_util::future::{join, join_all};
 
-use super::{
-    DAY, HOLD, LEVEL_WITHOUT_TRANSACTIONS, MINUTE, Mirror, Purse, assert_moved, assert_part_fails, bank, first, last,
-    prepare,
-};
+use super::{DAY, HOLD, MINUTE, Mirror, Purse, assert_moved, assert_part_fails, bank, first, last, prepare};
 use crate::combined::{Ending, ODD_TEXT, order};
 use crate::{SECOND, assert_fails};
 
@@ -301,18 +298,6 @@ async fn value_stays_taken_through_a_rename_and_a_new_version_of_the_index(world
     world.advance(SECOND).await;
     assert!(claim(&world.client(), &first(), "x").await);
     assert!(!claim(&world.client(), &last(), "x").await);
-}
-
-#[abide::test(world = club())]
-async fn value_before_its_feature_level_is_never_stored_unchecked(world: World) {
-    let client = world.client();
-    world.lower_feature_level(LEVEL_WITHOUT_TRANSACTIONS).await;
-    let id = client.object::<Member>("a").set("x".to_owned()).send().await.unwrap().id;
-    world.advance(SECOND).await;
-    assert!(world.invocation(id).unwrap().summary.last_failure.unwrap().message.contains("upgrade"));
-    world.crash().await;
-    client.invocation(id).attach::<()>().await.unwrap();
-    assert!(!claim(&client, "b", "x").await);
 }
 
 #[object]
