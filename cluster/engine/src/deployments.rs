@@ -115,7 +115,7 @@ impl DeploymentPublisher {
         let made = || {
             let mut manifest = Manifest::parse(&row.manifest).map_err(|error| error.to_string())?;
             manifest.apply_overrides(&row.overrides);
-            manifest.edition = Some((row.revision << 32) | row.changes);
+            manifest.edition = (row.revision << 32) | row.changes;
             let endpoint = self.endpoint(row, Some(&manifest));
             let endpoint = Arc::new(endpoint.map_err(|error| error.to_string())?);
             let published = PublishedEndpoint { deployment: id.to_owned(), endpoint: Arc::downgrade(&endpoint) };

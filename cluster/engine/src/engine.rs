@@ -756,7 +756,7 @@ impl Engine {
         let (id, mut invoke) = admitted.map_err(|error| EngineError::invalid(error.to_string()))?;
         RequestStage::Received { is_send: one_way }.log(id, invoke.target.as_ref());
         authorize::check_claims(&invoke.headers)?;
-        if !self.0.router.host().format().peer_rules().is_empty() {
+        if !self.0.router.host().cluster_rules().peer_rules().is_empty() {
             self.0.authorizer.apply_peer_rules(&mut invoke)?;
         }
         if executable.descriptor().authorizes(Some(index)) {

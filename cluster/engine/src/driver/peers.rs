@@ -208,7 +208,7 @@ impl Peers {
             self.outgoing.status(node, status.clone());
         }
         self.cluster.record_status(self.node, status);
-        host.format().set_peer_rules(self.cluster.rules_only_elsewhere());
+        host.cluster_rules().set_peer_rules(self.cluster.rules_only_elsewhere());
         Ok(())
     }
 }

@@ -156,7 +156,7 @@ impl Authorizer {
     #[cold]
     pub(super) fn apply_peer_rules(&self, invoke: &mut Invoke) -> Result<(), Refusal> {
         if let Some(target) = invoke.target.as_ref().filter(|_| caller::is_outside(&invoke.headers)) {
-            let rules = self.router.host().format().peer_rules();
+            let rules = self.router.host().cluster_rules().peer_rules();
             rules.check_rights(target.into(), &invoke.headers)?;
             invoke.needs_authorize |= rules.has_function(target.into());
         }
@@ -181,7 +181,7 @@ impl Authorizer {
     }
 
     fn check_peer_rights(&self, service: &str, handler: &str, requester: &Requester) -> Result<(), Refusal> {
-        let rules = self.router.host().format().peer_rules();
+        let rules = self.router.host().cluster_rules().peer_rules();
         if !rules.is_empty()
             && !requester.has_awakeable
             && let Ok((code, handler)) = self.registry.handler(service, handler)

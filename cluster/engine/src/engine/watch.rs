@@ -267,7 +267,7 @@ impl Subscription {
 
     /// Another node may have reported a rule since the watch began.
     fn check_peer_rules(&self) -> Result<(), Refusal> {
-        let rules = self.watch.watches.router.host().format().peer_rules();
+        let rules = self.watch.watches.router.host().cluster_rules().peer_rules();
         let target = self.watch.invoke.target.as_ref().filter(|_| !rules.is_empty() && is_outside(&self.headers));
         target.map_or(Ok(()), |target| rules.check_all(target.into(), &self.headers))
     }

@@ -56,7 +56,7 @@ fn check_identity(
 
 /// Refuses an outside query that a rule of another node may forbid.
 pub(super) fn check_peer_rules(indexes: &Indexes, query: &IndexQuery, caller: &QueryCaller) -> Result<(), EngineError> {
-    let rules = indexes.0.router.host().format().peer_rules();
+    let rules = indexes.0.router.host().cluster_rules().peer_rules();
     if let QueryCaller::Outside(identity) = caller
         && !rules.is_empty()
     {
