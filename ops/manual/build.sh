@@ -14,4 +14,6 @@ if [ -n "$log" ]; then
 fi
 python3 ops/manual/llms.py ops/manual/src/SUMMARY.md ops/manual/src "$book/html"
 lychee --offline --include-fragments --no-progress --root-dir "$book/html" "$book/html/**/*.html" "$book/html/llms.txt"
+# These pages are not in the book, so their Markdown is checked.
+lychee --offline --include-fragments --no-progress CONTRIBUTING.md "ops/develop/**/*.md"
 echo "The manual is at $book/html/index.html"

@@ -5,6 +5,8 @@ import sys
 from pathlib import Path
 
 ENTRY = re.compile(r"\s*- \[(?P<title>.+)\]\((?P<path>.+)\)")
+# An agent gets this text from `abide --help`, so llms.txt links to it and llms-full.txt omits it.
+LINKED_ONLY = {"reference/command-flags.md"}
 
 
 def topics(page: str) -> str:
@@ -16,7 +18,7 @@ def topics(page: str) -> str:
 def main(summary: Path, markdown: Path, html: Path) -> None:
     front_page = (markdown / "index.md").read_text(encoding="utf-8")
     description = " ".join(front_page.split("\n\n")[1].split())
-    index = ["# Abide", "", f"> {description}", "", "[llms-full.txt](llms-full.txt) has all pages in one file."]
+    index = ["# Abide", "", f"> {description}", "", "[llms-full.txt](llms-full.txt) has the pages in one file."]
     pages = [front_page]
     for line in summary.read_text(encoding="utf-8").splitlines()[1:]:
         if line.startswith("# "):
@@ -26,7 +28,8 @@ def main(summary: Path, markdown: Path, html: Path) -> None:
             page = (markdown / path).read_text(encoding="utf-8")
             (html / path).write_text(page, encoding="utf-8")
             index.append(f"- [{entry['title']}]({path}): {topics(page)}".removesuffix(": "))
-            pages.append(f"<!-- {path} -->\n{page}")
+            if path not in LINKED_ONLY:
+                pages.append(f"<!-- {path} -->\n{page}")
     (html / "llms.txt").write_text("\n".join(index) + "\n", encoding="utf-8")
     (html / "llms-full.txt").write_text("\n".join(pages), encoding="utf-8")
 

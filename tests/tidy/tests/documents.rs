@@ -123,7 +123,7 @@ fn every_claim_about_security_names_its_tests() {
     let mut claims: Vec<_> = rows.iter().map(|(section, cells)| (*section, without_links(cells[0]))).collect();
     assert!(claims.len() > 20, "only {} rows were found", claims.len());
 
-    let list = read("ops/manual/src/develop/security-tests.md");
+    let list = read("tests/tidy/security-tests.md");
     let mut tested = Vec::new();
     for (section, cells) in rows_by_section(&list) {
         tested.extend(cells[0].split("<br>").map(|case| (section, case.to_owned())));
@@ -187,14 +187,14 @@ fn every_route_of_the_admin_api_is_described() {
 
 #[test]
 fn cited_decision_pages_exist() {
-    let pages = tracked("ops/manual/src/develop/decisions");
+    let pages = tracked("ops/develop/decisions");
     let mut missing = Vec::new();
     for (file, text) in texts(".", ".rs").into_iter().chain(texts(".", ".md")) {
         let text = text.to_lowercase();
         for prefix in ["decisions/", "decisions ", "decision "] {
             for rest in text.split(prefix).skip(1) {
                 let number: String = rest.chars().take_while(char::is_ascii_digit).collect();
-                let start = format!("ops/manual/src/develop/decisions/{number:0>4}-");
+                let start = format!("ops/develop/decisions/{number:0>4}-");
                 if !number.is_empty() && !pages.iter().any(|page| page.starts_with(&start)) {
                     missing.push(format!("{file}: {number}"));
                 }

@@ -1,4 +1,4 @@
-//! Checks the manual and the README against the code.
+//! Checks the manual, the maintainers' pages and the README against the code.
 
 mod examples;
 mod flags;
@@ -13,6 +13,8 @@ use self::sources::Source;
 use crate::repository::{read, texts};
 
 const BOOK: &str = "ops/manual/src";
+/// The pages for maintainers, which are not part of the book.
+const DEVELOP: &str = "ops/develop";
 
 struct Page {
     /// The path from the root of the repository.
@@ -28,10 +30,15 @@ struct Block<'a> {
 }
 
 impl Page {
-    /// Returns the pages of the book, and the two files at the root that readers take for pages.
+    /// Returns the pages of the book, those for maintainers, and the two files at the root that readers take for pages.
     fn all() -> Vec<Self> {
         let at_root = ["README.md", "ARCHITECTURE.md"].map(|file| (file.to_owned(), read(file)));
-        texts(BOOK, ".md").into_iter().chain(at_root).map(|(file, text)| Self { file, text }).collect()
+        let in_folders = [BOOK, DEVELOP].into_iter().flat_map(|folder| texts(folder, ".md"));
+        in_folders.chain(at_root).map(|(file, text)| Self { file, text }).collect()
+    }
+
+    fn is_in_book(&self) -> bool {
+        self.file.starts_with(BOOK)
     }
 
     fn named(name: &str) -> Self {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::names::settings;
-use super::{Page, assert_no_faults};
+use super::{DEVELOP, Page, assert_no_faults};
 use crate::repository::{read, texts};
 
 /// Flags of Cargo and Docker that the pages name on their own.
@@ -109,7 +109,7 @@ impl Programs {
     }
 
     fn unknown(&self, page: &Page) -> Vec<String> {
-        let describes_tools = page.file.contains("/develop/") || page.file.ends_with("/benchmarks.md");
+        let describes_tools = page.file.starts_with(DEVELOP) || page.file.ends_with("/benchmarks.md");
         let is_node_flag = |flag: &str| {
             STANDARD_FLAGS.contains(&flag) || self.node.contains(flag) || (describes_tools && self.tools.contains(flag))
         };

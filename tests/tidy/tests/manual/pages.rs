@@ -26,7 +26,7 @@ fn every_page_is_in_the_summary() {
 fn links_stay_inside_the_book() {
     assert_no_faults("write these links as plain paths", |page| {
         let mut files = linked_files(page);
-        files.retain(|file| page.file != "README.md" && !file.starts_with(BOOK));
+        files.retain(|file| page.is_in_book() && !file.starts_with(BOOK));
         files
     });
 }

@@ -3,8 +3,8 @@
 //! A plain Markdown viewer expands no includes, so each page holds a copy of its examples. A comment in the line
 //! before a block names the source: a file, or the lines between two anchors in it.
 
-use super::{BOOK, Page};
-use crate::repository::{read, root};
+use super::Page;
+use crate::repository::root;
 
 const COMMENT_START: &str = "<!-- source: ";
 const COMMENT_END: &str = " -->";
@@ -113,14 +113,6 @@ fn every_block_equals_its_source() {
         }
     }
     assert!(faults.is_empty(), "{faults:#?}");
-}
-
-#[test]
-fn page_on_architecture_equals_the_file_at_the_root() {
-    let page = Page::named("develop/architecture.md");
-    let current = format!("<!-- A copy of ARCHITECTURE.md. Edit that file, and run `{REWRITE}`. -->\n\n");
-    let current = current + &read("ARCHITECTURE.md");
-    assert!(is_current(&page, &current), "{BOOK}/develop/architecture.md is outdated; run `{REWRITE}`");
 }
 
 #[test]
