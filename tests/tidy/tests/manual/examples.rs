@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::{Deserializer, Value};
 
 use super::{Block, Page, assert_no_faults, join};
-use crate::repository::{metadata, read, root};
+use crate::repository::{metadata, root};
 
 const TYPESCRIPT: &str = "sdk/typescript/test/consumer/";
 
@@ -125,9 +125,13 @@ fn block_with_invalid_syntax_is_reported() {
 
 #[test]
 fn recipe_for_a_new_program_is_the_same_everywhere() {
-    let readme = Page { file: "README.md".to_owned(), text: read("README.md") };
-    let recipe = readme.blocks().find(|block| block.code.contains("cargo add abide --git")).unwrap().code;
-    for name in ["start/install.md", "start/tutorial.md"] {
-        assert!(Page::named(name).blocks().any(|block| block.code == recipe), "{name} has another recipe");
-    }
+    let recipes = |page: &Page| -> Vec<String> {
+        let blocks = page.blocks().filter(|block| block.code.contains("cargo add abide --git"));
+        blocks.map(|block| block.code.to_owned()).collect()
+    };
+    let tutorial = recipes(&Page::named("start/tutorial.md"));
+    assert_eq!(tutorial.len(), 1);
+    assert_no_faults("these recipes differ from the tutorial's", |page| {
+        recipes(page).into_iter().filter(|recipe| !tutorial.contains(recipe)).collect()
+    });
 }
