@@ -77,20 +77,27 @@ fn notes_on_releases(page: &Page) -> Vec<String> {
     let is_commit = |span: &&str| (7..=8).contains(&span.len()) && span.bytes().all(|byte| byte.is_ascii_hexdigit());
     let mut notes: Vec<_> = page.spans().filter(is_commit).map(str::to_owned).collect();
     let words: Vec<_> = page.prose().flat_map(str::split_whitespace).collect();
-    for phrase in words.windows(3) {
-        let is_level = phrase[0].ends_with("eature") && phrase[1] == "level" && phrase[2].starts_with(char::is_numeric);
-        if is_level || phrase[..2] == ["log", "format"] {
+    for phrase in words.windows(2) {
+        // The word may begin a sentence or a link.
+        let noun = phrase[0].trim_start_matches(|c: char| !c.is_alphabetic()).to_lowercase();
+        let number: String = phrase[1].chars().take_while(char::is_ascii_digit).collect();
+        if ["level", "levels"].contains(&noun.as_str()) && !number.is_empty() {
+            notes.push(format!("{noun} {number}"));
+        } else if phrase == ["log", "format"] {
             notes.push(phrase.join(" "));
         }
     }
     notes
 }
 
+/// Maintainers' pages are exempt, because they describe stored formats.
 #[test]
 fn only_the_page_on_upgrades_names_releases() {
-    assert_no_faults("move these notes to operate/upgrades.md", |page| {
-        if page.file.ends_with("/upgrades.md") { Vec::new() } else { notes_on_releases(page) }
+    assert_no_faults("move these notes to operate/upgrades.md or the changelog", |page| {
+        let is_for_users = page.is_in_book() || page.file == "README.md";
+        if is_for_users && !page.file.ends_with("/upgrades.md") { notes_on_releases(page) } else { Vec::new() }
     });
-    let page = Page::with_text("Since `5a508b6`, it needs feature level 9");
-    assert_eq!(notes_on_releases(&page), ["5a508b6", "feature level 9"]);
+    let page =
+        Page::with_text("Since `5a508b6`, it needs feature level 9. Below [level 14](a.md), use the level `info`.");
+    assert_eq!(notes_on_releases(&page), ["5a508b6", "level 9", "level 14"]);
 }
