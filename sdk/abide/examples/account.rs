@@ -4,29 +4,33 @@ use abide::prelude::*;
 
 #[object]
 struct Account {
-    balance: i64,
+    balance: u64,
 }
 
 #[handlers]
 impl Account {
-    /// Exclusive and atomic: state, messages and reply commit together.
-    fn deposit(&mut self, _cx: &mut Turn, amount: i64) -> i64 {
-        self.balance += amount;
+    fn deposit(&mut self, _cx: &mut Turn, amount: u32) -> u64 {
+        self.balance += u64::from(amount);
         self.balance
     }
 
-    /// Shared: runs concurrently and cannot change the state.
-    fn balance(&self, _cx: &Read) -> i64 {
-        self.balance
+    /// The new balance and the message commit together, or not at all.
+    fn transfer(&mut self, cx: &mut Turn, (to, amount): (String, u32)) -> Result<(), Terminal> {
+        self.balance = self.balance.checked_sub(amount.into()).ok_or(Terminal::new(409, "overdrawn"))?;
+        cx.object::<Account>(to).deposit(amount).send();
+        Ok(())
     }
+}
 
-    /// A flow: after a crash it resumes from its last recorded step.
-    async fn pay_out(&mut self, cx: &mut Flow, to: String) -> Result<String, Terminal> {
-        cx.sleep(Duration::from_secs(60)).await?; // time to cancel
-        let amount = self.balance;
-        let receipt = cx.run("bank", || async { Ok(format!("paid {amount} to {to}")) }).await?;
-        self.balance -= amount;
-        Ok(receipt)
+#[service]
+struct Payments;
+
+#[handlers]
+impl Payments {
+    async fn pay_tomorrow(&self, cx: &mut Flow, (from, to, amount): (String, String, u32)) -> Result<(), Terminal> {
+        cx.run("notify", || async { Ok(()) }).await?; // any async code, such as a request to a mail server
+        cx.sleep(Duration::from_secs(24 * 60 * 60)).await?; // survives restarts
+        cx.object::<Account>(from).transfer((to, amount)).await.or_terminal()
     }
 }
 
@@ -35,5 +39,5 @@ impl Account {
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    abide::Server::builder().bind::<Account>().serve()
+    abide::Server::builder().bind::<Account>().bind::<Payments>().serve()
 }
