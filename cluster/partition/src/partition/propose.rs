@@ -168,7 +168,7 @@ impl Partition {
     pub(super) fn take_command(&mut self, mut command: Command) {
         let request = command.request;
         self.cuts.observe_command(&command);
-        match size::fit(&mut command, self.proposals.entry_version) {
+        match size::fit(&mut command) {
             Ok(bytes) => {
                 self.proposals.deferrable = called_flow(&command).map_or(0, |_| self.proposals.deferrable + 1);
                 self.proposals.pending.push_back((command, bytes));
