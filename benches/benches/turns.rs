@@ -5,6 +5,8 @@
 //! ```text
 //! valgrind --tool=callgrind target/release/deps/turns-* --operations 8192 authorized
 //! ```
+//!
+//! The budget of an authorized turn is 1.1 times the instructions of a plain one.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};

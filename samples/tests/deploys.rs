@@ -188,7 +188,6 @@ fn server() -> abide::ServerBuilder {
 }
 // ANCHOR_END: server
 
-// ANCHOR: deploy
 #[abide::test(bind(old::Account))]
 async fn payout_survives_the_release(world: World) {
     let account = world.client().object::<old::Account>("ada");
@@ -199,4 +198,3 @@ async fn payout_survives_the_release(world: World) {
     world.advance(Duration::from_secs(3_600)).await;
     assert_eq!(world.state::<Account>("ada").balance, 70);
 }
-// ANCHOR_END: deploy

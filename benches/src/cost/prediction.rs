@@ -1,6 +1,17 @@
 //! Predicts the rate of three-step flows on three large nodes, from measurements on this machine.
 //!
-//! `benches/README.md` states the model and its assumptions.
+//! The conditions are those of Restate's published test. Three local nodes run with the threads and partitions of such
+//! machines, and yield two limits:
+//!
+//! - Waiting, `W`: the callers, divided by the time of a flow's syncs and round trips. The syncs are counted from its
+//!   latency under load, while `strace` delays each one.
+//! - Working, `C`: the lowest quotient of threads and CPU time per flow, among the pools of threads and their sum.
+//!
+//! The rate is the lower of the two if work and waiting overlap fully, and `1 / (1/W + 1/C)` if they never do. A driver
+//! waits for its own sync, so expect the second figure.
+//!
+//! The model assumes an even load, processors as fast as this machine's, and no contention for locks. It omits the
+//! expiry of journals and the compactions of a large store.
 
 use std::io::Write as _;
 use std::time::Duration;

@@ -12,7 +12,7 @@
 //! A leader proposes the pending commands as one entry. Commands that arrive while it is being persisted form the next
 //! entry.
 //!
-//! Comments cite rules by number, such as rule P1. `ops/manual/src/develop/rules.md` lists them.
+//! Comments cite rules by number, such as rule P1. `ops/develop/rules.md` lists them.
 
 mod conf_change;
 mod entry;

@@ -43,6 +43,8 @@ const ADVICE: &str = "replace a cluster member with an empty folder, or restore 
 #[serde(default, deny_unknown_fields)]
 pub struct FjallStateSettings {
     /// Memtable size that triggers a flush. Each of the two keyspaces has its own memtable.
+    ///
+    /// Larger memtables save merges on a node with many results, but lengthen its restart and take more memory.
     pub memtable_bytes: u64,
     /// Total journal size at which fjall flushes to evict journals; at least 64 MiB. Bounds the time to open the store.
     pub journal_bytes_max: u64,

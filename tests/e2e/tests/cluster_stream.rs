@@ -1,7 +1,7 @@
 //! Streams large commands through three nodes. Each must complete or be refused, and no replica may drop a peer's
 //! message.
 //!
-//! `E2E_MB_PER_S` and `E2E_SECONDS` set the load. Both default to 4. `ops/manual/src/develop/end-to-end.md` has
+//! `E2E_MB_PER_S` and `E2E_SECONDS` set the load. Both default to 4. `ops/develop/end-to-end.md` has
 //! measurements.
 
 use std::collections::BTreeMap;

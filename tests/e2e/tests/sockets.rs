@@ -47,7 +47,6 @@ impl Device {
     }
 }
 
-// ANCHOR: route
 async fn connect(State(client): State<Client>, Path(id): Path<String>, upgrade: WebSocketUpgrade) -> Response {
     upgrade.read_buffer_size(4096).on_upgrade(async move |socket| {
         if let Err(error) = serve_device(&client, &id, socket).await {
@@ -73,7 +72,6 @@ async fn serve_device(client: &Client, id: &str, mut socket: ws::WebSocket) -> R
         }
     }
 }
-// ANCHOR_END: route
 
 async fn echo(mut socket: ws::WebSocket) {
     while let Some(Ok(message)) = socket.recv().await {

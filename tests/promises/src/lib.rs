@@ -1,5 +1,5 @@
 //! A workload that mixes features at random on few keys, and a checker that knows only its requests and responses.
-//! The simulator and the end-to-end tests share both. See `ops/manual/src/develop/promises.md`.
+//! The simulator and the end-to-end tests share both. See `ops/develop/promises.md`.
 //!
 //! | module | contents |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Deliberate bugs that prove that the checks work. `ops/manual/src/develop/simulator.md` describes each one.
+//! Deliberate bugs that prove that the checks work. `ops/develop/simulator.md` describes each one.
 
 use std::str::FromStr;
 

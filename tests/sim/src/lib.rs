@@ -1,5 +1,5 @@
 //! A deterministic simulator that runs whole nodes on one thread in virtual time.
-//! See `ops/manual/src/develop/simulator.md` for usage and invariants.
+//! See `ops/develop/simulator.md` for usage and invariants.
 //!
 //! [`abide::testing::cluster`] provides the nodes. This crate provides the workload, the faults and the checks.
 //!

@@ -1,4 +1,4 @@
-//! The invariants, which `ops/manual/src/develop/simulator.md` describes, and their violations.
+//! The invariants, which `ops/develop/simulator.md` describes, and their violations.
 
 use std::any::Any;
 use std::fmt;

@@ -170,7 +170,7 @@ fn every_canary_is_tested_and_documented() {
     for (name, canary) in Canary::all() {
         assert!(TESTED.contains(&canary.name()), "{name} has no test");
         assert!(
-            include_str!("../../../ops/manual/src/develop/simulator.md").contains(&format!("`{name}`")),
+            include_str!("../../../ops/develop/simulator.md").contains(&format!("`{name}`")),
             "{name} is not in the manual"
         );
     }

@@ -146,12 +146,12 @@ impl ProblemKind {
             Self::Import => "ops/manual/src/operate/import.md",
             Self::CutOff => "ops/manual/src/reference/deploys.md#steps-that-are-cut-off",
             Self::ClosedLimit => "ops/manual/src/guides/limits.md",
-            Self::Index => "ops/manual/src/operate/indexes.md#problems",
-            Self::Projection => "ops/manual/src/operate/feeds.md#check-a-projection",
+            Self::Index => "ops/manual/src/reference/indexes.md#problems",
+            Self::Projection => "ops/manual/src/reference/postgres.md#check-a-projection",
             Self::Subscription => "ops/manual/src/guides/kafka.md#watch-and-control-a-subscription",
             Self::Prepared => "ops/manual/src/operate/alerts.md#abideturnprepared",
             Self::Duplicates => "ops/manual/src/operate/alerts.md#abideuniqueduplicates",
-            Self::Erasure => "ops/manual/src/operate/erasure.md#unfinished-erasures",
+            Self::Erasure => "ops/manual/src/reference/erasure.md#unfinished-erasures",
             Self::StateWithoutCode | Self::WorkWithoutCode => {
                 "ops/manual/src/guides/deploys.md#add-or-remove-a-type-or-handler"
             }

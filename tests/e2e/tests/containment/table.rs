@@ -1,4 +1,4 @@
-//! Crosses bugs with places and deliveries. `develop/end-to-end.md` describes the checks and the variables.
+//! Crosses bugs with places and deliveries. `ops/develop/end-to-end.md` describes the checks and the variables.
 
 use std::path::Path;
 use std::process::Command;
