@@ -55,6 +55,16 @@ fn chart_has_a_copy_of_the_alert_rules() {
 
 #[test]
 fn packaged_example_is_in_the_readme() {
-    let (_, code) = include_str!("../../../sdk/abide/examples/account.rs").split_once("\n\n").unwrap();
-    assert!(include_str!("../../../README.md").contains(code));
+    let readme = read("README.md");
+    let blocks = readme.split("```rust\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
+    let program: Vec<_> = blocks.filter(|code| !code.starts_with("#[abide::test")).collect();
+
+    let example = read("sdk/abide/examples/account.rs");
+    let (_, code) = example.split_once("use abide::prelude::*;\n\n").unwrap();
+    assert_eq!(program.join("\n"), code);
+
+    let tests = read("sdk/abide/tests/usage/readme.rs");
+    for handlers in program.iter().filter(|code| code.contains("#[handlers]")) {
+        assert!(tests.contains(handlers), "the README's tests run other code than:\n{handlers}");
+    }
 }

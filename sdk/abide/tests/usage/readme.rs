@@ -1,40 +1,68 @@
-//! The first example of the README.
+//! The examples of the README.
 
 use abide::prelude::*;
 
 #[object]
 struct Account {
-    balance: i64,
+    balance: u64,
 }
 
 #[handlers]
 impl Account {
-    /// Exclusive and atomic: state, messages and reply commit together.
-    fn deposit(&mut self, _cx: &mut Turn, amount: i64) -> i64 {
-        self.balance += amount;
+    fn deposit(&mut self, _cx: &mut Turn, amount: u32) -> u64 {
+        self.balance += u64::from(amount);
         self.balance
     }
 
-    /// Shared: runs concurrently and cannot change the state.
-    fn balance(&self, _cx: &Read) -> i64 {
-        self.balance
+    /// The new balance and the message commit together, or not at all.
+    fn transfer(&mut self, cx: &mut Turn, (to, amount): (String, u32)) -> Result<(), Terminal> {
+        self.balance = self.balance.checked_sub(amount.into()).ok_or(Terminal::new(409, "overdrawn"))?;
+        cx.object::<Account>(to).deposit(amount).send();
+        Ok(())
     }
+}
 
-    /// A flow: after a crash it resumes from its last recorded step.
-    async fn pay_out(&mut self, cx: &mut Flow, to: String) -> Result<String, Terminal> {
-        cx.sleep(Duration::from_secs(60)).await?; // time to cancel
-        let amount = self.balance;
-        let receipt = cx.run("bank", || async { Ok(format!("paid {amount} to {to}")) }).await?;
-        self.balance -= amount;
-        Ok(receipt)
+#[service]
+struct Payments;
+
+#[handlers]
+impl Payments {
+    async fn pay_tomorrow(&self, cx: &mut Flow, (from, to, amount): (String, String, u32)) -> Result<(), Terminal> {
+        cx.run("notify", || async { Ok(()) }).await?; // any async code, such as a request to a mail server
+        cx.sleep(Duration::from_secs(24 * 60 * 60)).await?; // survives restarts
+        cx.object::<Account>(from).transfer((to, amount)).await.or_terminal()
     }
 }
 
 #[abide::test(bind(Account), crash_at_every_commit)]
-async fn pays_out_once(world: abide::testing::World) {
-    let account = world.client().object::<Account>("alice");
-    account.deposit(100).await.unwrap();
-    let receipt = account.pay_out("bob".to_owned()).await.unwrap(); // the sleep takes no real time
-    assert_eq!(receipt, "paid 100 to bob");
-    assert_eq!(account.balance().await.unwrap(), 0);
+async fn transfer_over_crashes_arrives_once(world: abide::testing::World) {
+    let alice = world.client().object::<Account>("alice");
+    alice.deposit(100).await.unwrap();
+    alice.transfer(("bob".to_owned(), 30)).await.unwrap();
+    world.advance(Duration::from_secs(60)).await; // takes no real time
+    assert_eq!(world.state::<Account>("alice").balance, 70);
+    assert_eq!(world.state::<Account>("bob").balance, 30);
+}
+
+#[abide::test(bind(Account, Payments), crash_at_every_commit, cancel_at_every_await)]
+async fn payment_over_crashes_and_cancellations_loses_no_money(world: abide::testing::World) {
+    let client = world.client();
+    client.object::<Account>("alice").deposit(100).await.unwrap();
+    let result = client.service::<Payments>().pay_tomorrow(("alice".to_owned(), "bob".to_owned(), 30)).await;
+    world.advance(Duration::from_secs(60)).await;
+
+    let balances = ["alice", "bob"].map(|key| world.state::<Account>(key).balance);
+    // A cancellation can arrive after the transfer has committed.
+    assert!(balances == [70, 30] || (result.is_err() && balances == [100, 0]), "{balances:?}");
+}
+
+#[abide::test(bind(Account, Payments))]
+async fn payment_above_the_balance_changes_nothing(world: abide::testing::World) {
+    let client = world.client();
+    client.object::<Account>("alice").deposit(100).await.unwrap();
+    let result = client.service::<Payments>().pay_tomorrow(("alice".to_owned(), "bob".to_owned(), 101)).await;
+    world.advance(Duration::from_secs(60)).await;
+
+    assert_eq!(result.unwrap_err().code(), 409);
+    assert_eq!(["alice", "bob"].map(|key| world.state::<Account>(key).balance), [100, 0]);
 }
