@@ -10,6 +10,7 @@
 //! Prefer a new field to a new gate in the machine. If the leader writes its decision into the command, old entries
 //! lack the field and apply as before. Only the leader then needs a gate, and only for one release.
 
+use crate::codec::LEVEL_17;
 use crate::error::BUILD_TOO_OLD;
 use crate::protocol::Failure;
 
@@ -33,3 +34,6 @@ impl FeatureLevel {
         Err(Failure::coded(503, BUILD_TOO_OLD, format!("some nodes run a build {lack}: upgrade them first")))
     }
 }
+
+/// An unset `partition_builds` means `one`. Below this level it means `mixed`, because all leaders must agree.
+pub const ONE_BUILD_BY_DEFAULT: u8 = LEVEL_17;

@@ -116,14 +116,15 @@ pub const IMPORTED_IDS: Setting = Setting {
 };
 pub const ON: &str = "on";
 
-/// New clusters start with [`ONE_BUILD`].
+/// The default applies from [`crate::level::ONE_BUILD_BY_DEFAULT`].
 pub const PARTITION_BUILDS: Setting = Setting {
     name: "partition_builds",
-    default: "mixed",
-    kind: Kind::Word(&["mixed", ONE_BUILD]),
+    default: ONE_BUILD,
+    kind: Kind::Word(&[MIXED_BUILDS, ONE_BUILD]),
     what: "with `one`, only the build of most of a partition's voters runs its code; with `mixed`, every leader does",
 };
 pub const ONE_BUILD: &str = "one";
+pub const MIXED_BUILDS: &str = "mixed";
 
 pub const SETTINGS: &[Setting] = &[
     REPLICATION_FACTOR,

@@ -65,7 +65,10 @@ impl Wanted {
     /// Returns whether only one build runs the code of each partition.
     #[must_use]
     pub fn runs_one_build(&self) -> bool {
-        self.settings.get(PARTITION_BUILDS.name).is_some_and(|value| value == ONE_BUILD)
+        match self.settings.get(PARTITION_BUILDS.name) {
+            Some(value) => value == ONE_BUILD,
+            None => self.cluster.features >= u32::from(abide_model::level::ONE_BUILD_BY_DEFAULT),
+        }
     }
 
     #[must_use]

@@ -309,7 +309,7 @@ fn open(
         handlers.containment.holds().set_copy_mark(&CopyMark::unread());
     }
     let witness = Witness::register(handlers.containment.clone(), config.handlers.quarantine_keys_max);
-    let started = exporter.map(|it| it.start(&identity.cluster_id, *node, start.version, handlers.format.clone()));
+    let started = exporter.map(|it| it.start(&identity.cluster_id, *node, start.version));
     let (tracer, exporter) = started.transpose().map_err(export_failed)?.unzip();
     let build = handlers_build(registry, start.build, &handlers.containment);
     let host = Host::start((*registry).clone(), driver.clone(), HostSettings { tracer, ..handlers })?;
@@ -409,8 +409,8 @@ fn lead(start: &StartContext<'_>, member: &mut NodeMembership, opened: &OpenedNo
     if member.node == FOUNDER {
         if cluster.wanted().nodes.len() <= 1 {
             let replicas = config.cluster.replication_factor;
-            // A restored or converted cluster keeps the behaviour that its program knows.
-            let builds = if member.founded_here { PartitionBuilds::One } else { PartitionBuilds::Mixed };
+            // A restored or converted cluster keeps its setting, or the lack of one.
+            let builds = if member.founded_here { PartitionBuilds::One } else { PartitionBuilds::Unset };
             let info = NodeInfo { features: founding_level(config, &member.identity), ..member.info.clone() };
             let found = join::found(&engine, &member.identity.cluster_id, partitions, info, replicas, builds);
             runtime.block_on(found)?;

@@ -4,7 +4,6 @@ use std::io;
 use std::time::Duration;
 
 use abide_engine::config::Tracing;
-use abide_host::format::LogFormat;
 use abide_host::trace::Tracer;
 use abide_model::id::NodeId;
 
@@ -27,7 +26,7 @@ impl Exporter {
         Ok(None)
     }
 
-    pub(super) fn start(self, _: &str, _: NodeId, _: &'static str, _: LogFormat) -> io::Result<(Tracer, ExportThread)> {
+    pub(super) fn start(self, _: &str, _: NodeId, _: &'static str) -> io::Result<(Tracer, ExportThread)> {
         match self {}
     }
 }

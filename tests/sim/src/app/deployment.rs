@@ -10,7 +10,7 @@ use abide_model::command::Access;
 use abide_model::protocol::{Code, End, Failure, Input, OneWayCall, Output, OutputResult, RawMessage, SetState, Value};
 use abide_model::trace::TraceParent;
 use abide_sdk::__private::TurnResponse;
-use abide_sdk::attempt::{Attempt, AttemptStart, Execution};
+use abide_sdk::attempt::{Attempt, AttemptStart, Execution, StoredJournal};
 use abide_sdk::service::{Executable, Fields, Instance, RegistryBuilder, Remote, ServiceDescriptor, StateError};
 use abide_sdk::turn::{OutgoingSend, Read, Turn, TurnStart};
 use tokio::time::sleep;
@@ -69,9 +69,20 @@ impl Executable for SimulatedDeployment {
 }
 
 impl Remote for SimulatedDeployment {
-    fn begin(&self, start: AttemptStart, handler: usize) -> Box<dyn Execution> {
+    fn begin(
+        &self,
+        mut start: AttemptStart,
+        stored: Option<&StoredJournal>,
+        handler: usize,
+        _: Option<TraceParent>,
+    ) -> Result<Box<dyn Execution>, String> {
+        if let Some(stored) = stored {
+            for index in (0..stored.entries()).skip(start.journal.len()) {
+                start.journal.push(stored.read(index)?);
+            }
+        }
         check_start(self.descriptor(), handler, start.key.as_deref().unwrap_or_default());
-        Box::new(Attempt::start(start, &self.0, handler).expect("the journal and the state decode"))
+        Ok(Box::new(Attempt::start(start, &self.0, handler).expect("the journal and the state decode")))
     }
 
     fn turn(&self, start: AttemptStart, handler: usize, _: Option<TraceParent>) -> TurnResponse {
