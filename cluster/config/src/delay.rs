@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use abide_api::input;
 use abide_model::id::Millis;
-use percent_encoding::percent_decode_str;
 
 /// A hundred years, which keeps every due time printable.
 const DELAY_MAX: Duration = Duration::from_secs(36_500 * 86_400);
@@ -31,21 +30,10 @@ impl DelayError {
     }
 }
 
-/// Returns the decoded value of the first parameter `name`. Invalid UTF-8 is replaced, so it never looks like an absent
-/// parameter.
+/// Returns the decoded value of the first parameter `name`, with `+` as a space. Invalid UTF-8 is replaced, so it never
+/// looks like an absent parameter.
 pub fn parameter<'a>(query: &'a str, name: &str) -> Option<Cow<'a, str>> {
-    let raw = query.split('&').find_map(|pair| {
-        let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-        (key == name).then_some(value)
-    })?;
-    Some(decode(raw))
-}
-
-fn decode(raw: &str) -> Cow<'_, str> {
-    if !raw.contains(['+', '%']) {
-        return Cow::Borrowed(raw);
-    }
-    Cow::Owned(percent_decode_str(&raw.replace('+', " ")).decode_utf8_lossy().into_owned())
+    form_urlencoded::parse(query.as_bytes()).find_map(|(key, value)| (key == name).then_some(value))
 }
 
 /// Checks a query for misspellings of the `known` parameters. Other parameters are ignored, because webhooks append
@@ -54,16 +42,13 @@ fn decode(raw: &str) -> Cow<'_, str> {
 /// # Errors
 /// Names the misspelt parameter and its correction.
 pub fn check_spelling(query: &str, known: &[&str]) -> Result<(), DelayError> {
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        let name = pair.split_once('=').map_or(pair, |(name, _)| name);
-        if known.contains(&name) {
+    for (name, _) in form_urlencoded::parse(query.as_bytes()) {
+        if known.contains(&name.as_ref()) {
             continue;
         }
-        let decoded = decode(name);
-        if let Some(meant) =
-            known.iter().find(|known| input::is_near_miss(&decoded, known) && parameter(query, known).is_none())
-        {
-            return Err(DelayError::Misspelt { name: name.to_owned(), meant: (*meant).to_owned() });
+        let is_meant = |known: &&&str| input::is_near_miss(&name, known) && parameter(query, known).is_none();
+        if let Some(meant) = known.iter().find(is_meant) {
+            return Err(DelayError::Misspelt { name: name.into_owned(), meant: (*meant).to_owned() });
         }
     }
     Ok(())
@@ -218,6 +203,8 @@ mod tests {
             ("delay=10s", Some("10s")),
             ("a=1&delay=60+sec&b", Some("60 sec")),
             ("delay=1h%2030m", Some("1h 30m")),
+            ("delay=%2B1+h", Some("+1 h")),
+            ("d%65lay=1s", Some("1s")),
             ("delay", Some("")),
             ("delayed=1", None),
             ("", None),

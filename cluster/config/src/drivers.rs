@@ -6,8 +6,7 @@ use std::sync::OnceLock;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Config;
-use super::sections::Check;
+use super::{Check, Config};
 
 const DRIVERS_MAX: u32 = 64;
 const PROCESSORS_MAX: u32 = 4096;
@@ -73,7 +72,7 @@ impl Config {
     /// Returns `drivers`, with 0 replaced by the number for `processors`.
     #[must_use]
     pub fn sized_drivers(&self) -> Drivers {
-        let count = self.drivers().count_on(self.processors().count());
+        let count = self.drivers.count_on(self.processors.count());
         Drivers(u32::try_from(count).unwrap_or(DRIVERS_MAX))
     }
 
@@ -81,7 +80,7 @@ impl Config {
     #[must_use]
     pub fn founding_partitions(&self) -> u32 {
         match self.required_partitions() {
-            None if self.processors().0 > 0 => partitions_on(self.processors().count()),
+            None if self.processors.0 > 0 => partitions_on(self.processors.count()),
             _ => self.partitions,
         }
     }

@@ -8,7 +8,7 @@ use abide_api::Role;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::sections::Check;
+use super::Check;
 use super::{Secret, units};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -14,7 +14,6 @@ mod lambda;
 mod log;
 mod postgres;
 mod secret;
-mod sections;
 mod source;
 mod sql;
 mod text;
@@ -52,22 +51,25 @@ pub use upgrade::Upgrade;
 /// The wildcard in lists of hosts and origins.
 pub const ANY: &str = "*";
 
+/// Records a fault for the key, with the message, unless the condition holds.
+type Check<'a> = &'a mut dyn FnMut(bool, &'static str, &str);
+
 /// The settings of a node. `--help` prints their defaults.
 ///
-/// Pass them to `ServerBuilder::config`. Some sections are fields, and the others have methods.
+/// Start from [`Config::from_env`] or `Config::default()`, assign fields, and pass it to `ServerBuilder::config`.
 ///
 /// ```no_run,standalone_crate
 /// # mod abide { pub use abide_config::Config; pub mod config { pub use abide_config::*; } }
 /// let mut config = abide::Config::from_env()?;
 /// config.data = "/var/lib/shop".into();
 /// config.ingress.body_bytes_max = abide::config::ByteSize::mib(1);
-/// config.auth_mut().required = true;
+/// config.auth.required = true;
 /// config.validate()?;
 /// # Ok::<(), abide::config::ConfigError>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(from = "sections::ConfigFile", into = "sections::ConfigFile")]
-#[schemars(!from, !into)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Config {
     /// Folder for the node's databases. The node creates it if necessary.
     pub data: PathBuf,
@@ -77,6 +79,8 @@ pub struct Config {
     /// Fewer partitions are faster on one driver, and more spread better over drivers and nodes. Eight cost about a
     /// tenth of the flow throughput of a single partition. Idle partitions cost almost nothing.
     pub partitions: u32,
+    pub drivers: Drivers,
+    pub processors: Processors,
     /// The listener for client requests.
     pub ingress: Ingress,
     /// The listener for operators.
@@ -99,10 +103,27 @@ pub struct Config {
     pub retry: Retry,
     /// Services in other processes.
     pub deployments: Deployments,
+    /// Tokens and JWTs.
+    pub auth: Auth,
+    /// The node's own log.
+    pub log: Log,
+    /// The export of spans.
+    pub tracing: Tracing,
+    /// Limits of SQL queries.
+    pub sql: Sql,
+    /// The database of projections.
+    pub postgres: PostgresConfig,
+    /// Deployments on AWS Lambda.
+    pub lambda: LambdaConfig,
+    /// Rolling upgrades of Abide.
+    pub upgrade: Upgrade,
     /// Environment variables that have the settings prefix but match no setting. They may be unrelated or misspelled,
     /// so the node warns at startup.
     #[serde(skip)]
     pub ignored: Vec<Fault>,
+    /// Whether a source set `partitions`, which may equal the default.
+    #[serde(skip)]
+    partitions_given: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -231,15 +252,6 @@ pub struct ClusterConfig {
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
     pub leader_patience: Duration,
-    /// Distinguishes an explicit [`Config::partitions`] from the default. `Config` itself cannot gain fields, because
-    /// users destructure it.
-    #[serde(skip)]
-    #[doc(hidden)]
-    pub partitions_given: bool,
-    /// The sections behind [`Config::auth`] and the similar methods.
-    #[serde(skip)]
-    #[doc(hidden)]
-    pub sections: sections::Sections,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -475,9 +487,9 @@ impl Config {
     #[doc(hidden)]
     #[must_use]
     pub fn required_partitions(&self) -> Option<u32> {
-        // Released builds took 8 for the default on every machine.
+        // Old folders have 8 partitions by default, even on a large machine.
         let is_default = [drivers::PARTITIONS_SMALL, drivers::default_partitions()].contains(&self.partitions);
-        (self.cluster.partitions_given || !is_default).then_some(self.partitions)
+        (self.partitions_given || !is_default).then_some(self.partitions)
     }
 
     /// Returns the address ranges in which deployments are allowed.
@@ -506,9 +518,10 @@ impl Config {
 impl Default for Config {
     fn default() -> Self {
         Self {
-            ignored: Vec::new(),
             data: PathBuf::from("abide-data"),
             partitions: drivers::default_partitions(),
+            drivers: Drivers::default(),
+            processors: Processors::default(),
             ingress: Ingress::default(),
             admin: Admin::default(),
             peer: Peer::default(),
@@ -520,6 +533,15 @@ impl Default for Config {
             retention: Retention::default(),
             retry: Retry::default(),
             deployments: Deployments::default(),
+            auth: Auth::default(),
+            log: Log::default(),
+            tracing: Tracing::default(),
+            sql: Sql::default(),
+            postgres: PostgresConfig::default(),
+            lambda: LambdaConfig::default(),
+            upgrade: Upgrade::default(),
+            ignored: Vec::new(),
+            partitions_given: false,
         }
     }
 }
@@ -569,14 +591,7 @@ impl Default for Peer {
 
 impl Default for ClusterConfig {
     fn default() -> Self {
-        Self {
-            join: Vec::new(),
-            zone: String::new(),
-            replication_factor: 3,
-            leader_patience: LEADER_PATIENCE,
-            partitions_given: false,
-            sections: sections::Sections::default(),
-        }
+        Self { join: Vec::new(), zone: String::new(), replication_factor: 3, leader_patience: LEADER_PATIENCE }
     }
 }
 
@@ -748,7 +763,7 @@ impl Config {
         check(
             self.admin.allow_remote
                 || self.admin.addr.ip().is_loopback()
-                || (self.auth().required && self.admin.has_tls()),
+                || (self.auth.required && self.admin.has_tls()),
             "admin.addr",
             "is not a loopback address, so the admin API needs both `auth.required = true` and `admin.tls_cert`. \
              Otherwise bind it to 127.0.0.1, or set `admin.allow_remote = true` if the network is trusted",
@@ -885,7 +900,14 @@ impl Config {
         ] {
             check(retention <= RETENTION_MAX, key, "must be at most 36500d");
         }
-        self.cluster.sections.check(&mut check);
+        self.drivers.check(&mut check);
+        self.processors.check(&mut check);
+        self.auth.check(&mut check);
+        self.tracing.check(&mut check);
+        self.sql.check(&mut check);
+        self.postgres.check(&mut check);
+        self.lambda.check(&mut check);
+        self.upgrade.check(&mut check);
         faults
     }
 }

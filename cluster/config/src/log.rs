@@ -3,8 +3,6 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::sections::Check;
-
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -19,8 +17,4 @@ pub enum LineFormat {
     #[default]
     Text,
     Json,
-}
-
-impl Log {
-    pub(super) fn check(&self, _check: Check<'_>) {}
 }

@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::Check;
 use super::Secret;
-use super::sections::Check;
 
 /// Postgres silently cuts longer names.
 const SCHEMA_BYTES_MAX: usize = 63;

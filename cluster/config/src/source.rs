@@ -29,6 +29,9 @@ const SHORT: [(&str, &str); 6] = [
     ("partitions", "partitions"),
 ];
 
+/// Sections whose bare name a program may use for a variable of its own, such as `ABIDE_LOG`. The node only warns.
+const UNRESERVED_SECTIONS: [&str; 7] = ["auth", "log", "tracing", "sql", "postgres", "lambda", "upgrade"];
+
 /// Settings whose values are never printed.
 const SECRETS: &[&str] = &[
     // It is a path, but an operator may put the key itself there.
@@ -55,15 +58,14 @@ pub(super) fn parse(
     let environment = read_environment(env.iter().cloned(), &mut faults);
     let known = known();
     let mut merged = BTreeMap::new();
-    // A program may have a variable such as `ABIDE_LOG` from before that section existed, and must still start.
-    let is_released_section = |key: &str| is_section(key, &known) && !super::sections::Sections::NAMES.contains(&key);
+    let is_reserved_section = |key: &str| is_section(key, &known) && !UNRESERVED_SECTIONS.contains(&key);
     // Ignoring a misspelled safeguard would leave the node open, or end a rollback for good.
     let is_safeguard = |key: &str| {
         let is_near = |safeguard: &str| levenshtein(key, safeguard) <= 2;
         is_near("auth.required") || is_near("upgrade.hold_level") || key.ends_with("hold_level")
     };
     let is_setting =
-        |Assignment { key, .. }: &Assignment| known.contains_key(key) || is_released_section(key) || is_safeguard(key);
+        |Assignment { key, .. }: &Assignment| known.contains_key(key) || is_reserved_section(key) || is_safeguard(key);
     let (named, others): (Vec<_>, Vec<_>) = environment.settings.into_iter().partition(is_setting);
     if let Some(file) = flags.file.as_ref().or(environment.file.as_ref()) {
         for setting in read_file(file, home, &mut faults) {
@@ -78,11 +80,11 @@ pub(super) fn parse(
         insert(&mut table, key, value.clone());
     }
     let mut config = Config::deserialize(table).expect("each value was checked on its own");
-    config.cluster.partitions_given = merged.contains_key("partitions");
+    config.partitions_given = merged.contains_key("partitions");
     let ignored =
         others.into_iter().map(|other| Fault::new(other.origin, Some(&other.key), unknown(&other.key, &known)));
     config.ignored = ignored.collect();
-    // A setting that accepts the comment as part of its value had that value in earlier releases.
+    // The operator may have meant the comment as part of the value, if the setting accepts that.
     for uncut in environment.commented {
         if known.get(&uncut.key).is_some_and(|default| uncut.read(default, home).is_ok()) {
             let message = "has a `#` with text that counts as a comment, because the value is not in quotes.";
@@ -249,7 +251,7 @@ fn read_environment(env: impl Iterator<Item = (OsString, OsString)>, faults: &mu
     let mut named: Vec<_> = env
         .filter_map(|(name, value)| {
             // The byte-order mark of an environment file ends up in the name of its first variable.
-            let name = name.to_str()?.trim_start_matches('\u{feff}').trim().to_owned();
+            let name = abide_model::text::without_bom(name.to_str()?).trim().to_owned();
             (name.starts_with(PREFIX) && !is_service_link(&name)).then_some((name, value))
         })
         .collect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::sections::Check;
+use super::Check;
 use super::units::{self, ByteSize};
 
 const TIMEOUT_MAX: Duration = Duration::from_secs(60 * 60);

@@ -37,7 +37,7 @@ fn key_set_in_a_variable_is_no_path_or_url() {
     let keys = "{\n\"keys\": [{\"x5u\": \"http://id.example\"}]\n}";
     let env =
         [("ABIDE_AUTH__JWT__ISSUER", "test"), ("ABIDE_AUTH__JWT__AUDIENCE", "abide"), ("ABIDE_AUTH__JWT__KEYS", keys)];
-    assert_eq!(config(&[], &env).auth().jwt.keys, keys);
+    assert_eq!(config(&[], &env).auth.jwt.keys, keys);
 }
 
 #[test]
@@ -202,7 +202,22 @@ fn misspelled_hold_is_refused() {
     for name in ["ABIDE_UPGRADE_HOLD_LEVEL", "ABIDE_UPGRADE__HOLD__LEVEL", "ABIDE_HOLD_LEVEL"] {
         assert!(faults(&[], &[(name, "14")])[0].contains("`upgrade.hold_level`"), "{name}");
     }
-    assert!(faults(&[], &[("ABIDE_UPGRADE__HOLD_LEVEL", "41")])[0].contains("up to that of this build"));
+}
+
+#[test]
+fn hold_outside_the_levels_of_this_build_is_refused_with_the_remedy() {
+    const NAME: &str = "ABIDE_UPGRADE__HOLD_LEVEL";
+    let (floor, newest) = (u32::from(abide_model::codec::FLOOR), abide_model::codec::features());
+    for level in [0, floor, newest] {
+        assert_eq!(config(&[], &[(NAME, &level.to_string())]).upgrade.hold_level, level);
+    }
+    for level in [floor - 1, newest + 1] {
+        let fault = &faults(&[], &[(NAME, &level.to_string())])[0];
+        assert!(
+            fault.contains(NAME) && fault.contains(&format!("Remove the setting, or set it to {floor}")),
+            "{fault}"
+        );
+    }
 }
 
 #[test]
@@ -234,10 +249,7 @@ fn processors_size_a_new_cluster_but_require_no_partitions() {
     let given = config(&["--processors", "16", "--drivers", "2", "--partitions", "8"], &[]);
     assert_eq!((given.sized_drivers().count(), given.founding_partitions()), (2, 8));
     let unset = config(&[], &[("ABIDE_PROCESSORS", "0")]);
-    assert_eq!(
-        (unset.sized_drivers().count(), unset.founding_partitions()),
-        (unset.drivers().count(), unset.partitions)
-    );
+    assert_eq!((unset.sized_drivers().count(), unset.founding_partitions()), (unset.drivers.count(), unset.partitions));
 }
 
 #[test]

@@ -4,18 +4,14 @@ use schemars::generate::SchemaSettings;
 use serde_json::Value;
 
 use super::Config;
-use super::sections::Sections;
 use super::source::known;
 
-/// Returns the key and description of every setting, in declaration order.
+/// Returns the key and description of every setting, in declaration order. TOML needs the top-level keys before the
+/// first section, so [`Config`] declares them first.
 pub(super) fn descriptions() -> Vec<(String, String)> {
     let settings = SchemaSettings::default().for_serialize().with(|settings| settings.inline_subschemas = true);
-    let mut generator = settings.into_generator();
-    let schemas = [generator.root_schema_for::<Config>(), generator.root_schema_for::<Sections>()];
-    let mut all: Vec<_> = schemas.iter().flat_map(|schema| describe_section("", schema.as_value())).collect();
-    // TOML needs the top-level keys before the first section.
-    all.sort_by_key(|(key, _)| key.contains('.'));
-    all
+    let schema = settings.into_generator().into_root_schema_for::<Config>();
+    describe_section("", schema.as_value())
 }
 
 fn describe_section(prefix: &str, section: &Value) -> Vec<(String, String)> {

@@ -1,10 +1,10 @@
-//! The section `upgrade`. Earlier releases ignore the variables of a section that they lack, so a rollback can keep them.
+//! The section `upgrade`.
 
-use abide_model::{codec, level};
+use abide_model::codec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::sections::Check;
+use super::Check;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -17,8 +17,13 @@ pub struct Upgrade {
 
 impl Upgrade {
     pub(super) fn check(&self, check: Check<'_>) {
-        let is_level = (u32::from(level::REPORTED_LEVELS)..=codec::features()).contains(&self.hold_level);
-        let rule = "must be 0, or a feature level from 9 up to that of this build";
-        check(self.hold_level == 0 || is_level, "upgrade.hold_level", rule);
+        let (floor, newest) = (u32::from(codec::FLOOR), codec::features());
+        let is_level = (floor..=newest).contains(&self.hold_level);
+        // A hold from an earlier upgrade may still be set, even if `abide cluster raise-level` has lifted it.
+        let rule = format!(
+            "must be 0, or a feature level from {floor} to {newest}. Remove the setting, or set it to {floor} to allow a \
+             rollback to the previous release"
+        );
+        check(self.hold_level == 0 || is_level, "upgrade.hold_level", &rule);
     }
 }

@@ -56,7 +56,7 @@ pub fn install() {
 
 /// Adds `/query` to `api`, whose lists are the source of the small tables.
 fn extend(api: Router, engine: &Engine, config: &Config) -> Router {
-    let settings = config.sql();
+    let settings = &config.sql;
     let runner = QueryRunner::new(SqlLimits {
         timeout: settings.timeout,
         memory_bytes: settings.memory_bytes.bytes(),

@@ -132,7 +132,7 @@ fn comment_in_a_variable_is_reported_for_free_text_and_kept_in_secrets() {
         ],
     );
     assert_eq!(read.ignored.iter().map(|fault| fault.origin.as_str()).collect::<Vec<_>>(), ["ABIDE_CLUSTER__ZONE"]);
-    assert_eq!(read.tracing().headers.expose(), "key=a # b");
+    assert_eq!(read.tracing.headers.expose(), "key=a # b");
 }
 
 #[test]

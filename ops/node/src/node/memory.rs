@@ -40,7 +40,7 @@ impl StorageMemory {
     }
 
     fn within(memory: u64, config: &Config, partitions: u32) -> Self {
-        let counted = memory.min(config.processors().count() as u64 * MEMORY_PER_PROCESSOR_MAX.0);
+        let counted = memory.min(config.processors.count() as u64 * MEMORY_PER_PROCESSOR_MAX.0);
         let further = counted.saturating_sub(SMALL_MEMORY_MAX.0);
         let busy_drivers = u64::from(config.sized_drivers().0.min(partitions));
         let overlay_max = OVERLAY_MAX.0.min(busy_drivers * OVERLAY_PER_DRIVER_MAX.0);
@@ -62,7 +62,7 @@ mod tests {
 
     fn on_processors(count: u32) -> Config {
         let mut config = Config::default();
-        config.processors_mut().0 = count;
+        config.processors.0 = count;
         config
     }
 

@@ -51,7 +51,7 @@ pub(super) fn bind(config: &Config, runtime: &Handle, files: FileBudget) -> Resu
     let mut settings = config.admin.clone();
     let admin_stop = stop.clone();
     settings.hosts.extend(certificates.admin.iter().flat_map(|tls| tls.current().names.clone()));
-    settings.allow_remote |= config.auth().required && settings.has_tls();
+    settings.allow_remote |= config.auth.required && settings.has_tls();
     let admin_task = runtime.spawn(async move {
         if let Err(error) = operators::serve(admin, router, &settings, files.admin, admin_stop, DRAIN_TIME).await {
             tracing::error!(%error, "cannot serve the admin API");
