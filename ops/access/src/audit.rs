@@ -13,7 +13,6 @@ use abide_api::Identity;
 use abide_engine::clock;
 use abide_engine::request::EngineError;
 use abide_model::access::{AUDIT_BATCH_MAX, AccessAction, AuditBatch, AuditClass, AuditRow};
-use abide_model::level;
 use tokio::time::{Instant, sleep};
 
 pub use self::key_path::KeyPath;
@@ -174,19 +173,12 @@ impl Authenticator {
         self.record_part(event, None);
     }
 
-    /// Queues the entry of a change that is about to begin, and returns its number for [`Self::record_part`]. Below
-    /// [`level::EARLY_AUDIT`], it queues nothing.
+    /// Queues the entry of a change that is about to begin, and returns its number for [`Self::record_part`].
     #[must_use]
-    pub fn record_early(&self, event: &AuditEvent<'_>) -> Option<u64> {
-        self.can_amend_entries().then(|| {
-            let request = u64::from_le_bytes(secret::random());
-            self.record_part(event, Some(request));
-            request
-        })
-    }
-
-    fn can_amend_entries(&self) -> bool {
-        self.0.engine.cluster().level().has(level::EARLY_AUDIT)
+    pub fn record_early(&self, event: &AuditEvent<'_>) -> u64 {
+        let request = u64::from_le_bytes(secret::random());
+        self.record_part(event, Some(request));
+        request
     }
 
     /// Applies an order of the node itself. Its entry is stored first, so that a crash cannot lose it.
@@ -203,7 +195,7 @@ impl Authenticator {
         let request = self.record_early(&event(AuditEvent::NO_RESPONSE));
         self.store_audit().await?;
         self.0.engine.access().order(action).await?;
-        self.record_part(&event(200), request);
+        self.record_part(&event(200), Some(request));
         Ok(())
     }
 
@@ -234,23 +226,22 @@ impl Authenticator {
 
     /// Like [`Authenticator::flush_audit`], and returns whether the entries are stored.
     pub async fn try_flush_audit(&self) -> bool {
+        if !self.0.engine.cluster().has_meta_tables() {
+            return false;
+        }
         let events = self.0.audit.recorded.load(Ordering::SeqCst);
         let has_repeats = |queue: &ClassQueue| queue.windows.values().any(|window| window.repeats > 0);
-        if self.can_amend_entries() && has_repeats(&self.0.audit.classes()[AuditClass::Anonymous as usize]) {
+        if has_repeats(&self.0.audit.classes()[AuditClass::Anonymous as usize]) {
             sleep(FLOOD_PAUSE).await;
         }
         let store = async {
             while self.store_events(events).await.is_err() {
-                if !self.0.engine.access().has_tables() {
-                    return false;
-                }
                 sleep(RETRY_PAUSE).await;
             }
-            true
         };
         tokio::select! {
             biased;
-            is_stored = store => is_stored,
+            () = store => true,
             () = self.await_outage() => false,
         }
     }
@@ -279,9 +270,7 @@ impl Authenticator {
         }
         self.send_batch(&mut unsent).await?;
         let recorded = self.0.audit.recorded.load(Ordering::SeqCst);
-        if self.can_amend_entries() {
-            self.0.audit.classes().iter_mut().for_each(|queue| queue.queue_repeats(|_| true));
-        }
+        self.0.audit.classes().iter_mut().for_each(|queue| queue.queue_repeats(|_| true));
         let mut has_more = true;
         while has_more {
             let entries = self.0.audit.take();

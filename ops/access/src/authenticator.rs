@@ -51,7 +51,7 @@ impl Authenticator {
     /// # Errors
     /// Returns the reason if the settings of `auth.jwt` cannot be used.
     pub fn new(engine: &Engine, config: &Config) -> Result<Self, JwtSetupError> {
-        if config.auth().required {
+        if config.auth.required {
             engine.cluster().configure_tokens();
         }
         Ok(Self(Arc::new(AuthenticatorInner {
@@ -62,8 +62,8 @@ impl Authenticator {
             node_token: OnceLock::new(),
             index: RwLock::default(),
             sign_outs: LocalSignOuts::default(),
-            masked_names: config.auth().masked_names.clone(),
-            jwt: JwtVerifier::new(&config.auth().jwt)?,
+            masked_names: config.auth.masked_names.clone(),
+            jwt: JwtVerifier::new(&config.auth.jwt)?,
             namesakes: Mutex::default(),
         })))
     }
@@ -196,7 +196,7 @@ impl Authenticator {
         }
         let mut index = self.0.index.write().unwrap_or_else(PoisonError::into_inner);
         if index.version < Some(wanted.access.version) {
-            // A new file works here before meta stores it, which needs a quorum and feature level 11.
+            // A new file works here before meta stores it, which needs a quorum.
             let name = node_token_name(cluster.node());
             let own = self.0.node_token.get().filter(|row| !wanted.access.knows(&row.hash)).map(|row| (&name, row));
             index.rebuild(wanted.access.version, own.into_iter().chain(&wanted.tokens));

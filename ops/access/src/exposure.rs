@@ -49,7 +49,7 @@ mod tests {
         config.admin.tls_cert = "cert.pem".into();
         config.admin.tls_key = "key.pem".into();
         assert!(config.validate().is_err(), "TLS alone does not replace `allow_remote`");
-        config.auth_mut().required = true;
+        config.auth.required = true;
         assert!(Exposure::new(&config).warnings(true).is_empty() && config.validate().is_ok());
     }
 }

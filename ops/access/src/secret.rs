@@ -1,7 +1,5 @@
 //! The secrets of tokens: their format, their hashes and their place in requests.
 
-use std::fmt::Write as _;
-
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use ring::digest::{SHA256, digest};
@@ -21,10 +19,7 @@ pub(crate) fn random<const N: usize>() -> [u8; N] {
 
 /// Returns a new secret with 192 random bits. It fits in one block of SHA-256.
 pub(crate) fn generate() -> String {
-    random::<24>().iter().fold(PREFIX.to_owned(), |mut secret, byte| {
-        let _ = write!(secret, "{byte:02x}");
-        secret
-    })
+    format!("{PREFIX}{}", hex::encode(random::<24>()))
 }
 
 pub(crate) fn hash(secret: &str) -> SecretHash {

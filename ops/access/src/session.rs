@@ -9,7 +9,6 @@ use std::time::Duration;
 use abide_api::{Identity, JwtSession, UiSessionId};
 use abide_engine::clock;
 use abide_model::access::{AccessAction, EndSession};
-use abide_model::level;
 use tokio::time::{sleep, timeout};
 
 use crate::lease::LEASE;
@@ -67,7 +66,7 @@ impl Authenticator {
     ) -> Option<JwtSession> {
         let verifier = self.jwt().filter(|_| !secret::is_token(credential))?;
         let mut expires_at = clock::system().0 + verifier.session_lifetime().as_millis() as u64;
-        if method == SignInMethod::Form || !self.stores_sign_outs() {
+        if method == SignInMethod::Form {
             expires_at = expires_at.min(crate::jwt::accepted_until(credential));
         }
         let mut identity = identity.clone();
@@ -119,15 +118,12 @@ impl Authenticator {
             || self.0.engine.cluster().wanted().access.has_ended(&sign_out_of(session))
     }
 
-    /// Ends a session, and returns once no node accepts it. Below [`level::SIGN_OUTS`], only this node refuses it.
+    /// Ends a session, and returns once no node accepts it.
     ///
     /// # Errors
     /// Fails if meta did not confirm the sign-out. This node refuses the session anyway.
     pub async fn sign_out(&self, session: UiSessionId) -> Result<(), Denial> {
         self.0.sign_outs.add(session.id);
-        if !self.stores_sign_outs() {
-            return Ok(());
-        }
         let stored = timeout(SIGN_OUT_TIMEOUT, self.change(AccessAction::EndSession(sign_out_of(session)))).await;
         let stored = stored.map_err(|_| Denial::unavailable("this node reaches no quorum"))?;
         stored.map_err(|error| Denial::unavailable(error.to_string()))?;
@@ -140,10 +136,6 @@ impl Authenticator {
     /// Returns [`JwtSession::settings`]. It changes with the key, because an open page holds its session without a cookie.
     fn session_settings(&self) -> Option<u64> {
         Some(self.jwt()?.settings_hash().wrapping_add(self.key_generation()))
-    }
-
-    fn stores_sign_outs(&self) -> bool {
-        self.0.engine.cluster().level().has(level::SIGN_OUTS)
     }
 }
 

@@ -10,7 +10,7 @@ impl Authenticator {
     /// Ends all sessions and query tokens, and returns once every node with a lease has the new key.
     ///
     /// # Errors
-    /// Fails without a quorum, or below [`abide_model::level::SESSION_KEY_ROTATION`].
+    /// Fails without a quorum.
     pub async fn rotate_session_key(&self) -> Result<(), EngineError> {
         self.0.engine.access().confirm().await?;
         self.replace_key(self.key_generation()).await?;
@@ -20,13 +20,13 @@ impl Authenticator {
         Ok(())
     }
 
-    /// Replaces a key that a restore has removed, or that earlier builds may have written into snapshots.
+    /// Replaces a key that a restore has removed, or a stored key of generation 0, which old snapshots may contain.
     pub(crate) async fn ensure_private_key(&self) -> Result<(), EngineError> {
         let wanted = self.0.engine.cluster().wanted();
         let policy = &wanted.access;
         let is_private = policy.key_generation > 0 && !policy.session_key.is_empty();
         // The first node token brings the first key.
-        if is_private || policy.installed.is_empty() || !self.0.engine.access().can_rotate_key() {
+        if is_private || policy.installed.is_empty() {
             return Ok(());
         }
         self.replace_key(policy.key_generation).await

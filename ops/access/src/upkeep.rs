@@ -44,9 +44,9 @@ impl Authenticator {
         let _ = self.0.node_token.set(TokenRow { hash: hash.into(), role, created_at, ..TokenRow::default() });
         self.0.index.write().unwrap_or_else(PoisonError::into_inner).version = None;
 
-        let engine = &self.0.engine;
-        poll(|| engine.access().has_tables()).await;
-        if engine.access().has_tables() {
+        let cluster = self.0.engine.cluster();
+        poll(|| cluster.has_meta_tables()).await;
+        if cluster.has_meta_tables() {
             // `run` retries after a failure.
             let registration = async {
                 self.register().await?;
@@ -54,10 +54,6 @@ impl Authenticator {
                 self.ensure_private_key().await
             };
             let _ = timeout(START_TIMEOUT, registration).await;
-        } else if !engine.cluster().wanted().nodes.is_empty() {
-            tracing::warn!(
-                "until all nodes are upgraded, `auth.required` protects only the nodes that have the setting"
-            );
         }
         Ok(())
     }
@@ -88,7 +84,7 @@ impl Authenticator {
         let mut expired = Instant::now();
         loop {
             sleep(INTERVAL).await;
-            if !self.0.engine.access().has_tables() {
+            if !self.0.engine.cluster().has_meta_tables() {
                 continue;
             }
             self.0.audit.close_windows(clock::wall().0);

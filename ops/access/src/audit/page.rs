@@ -21,7 +21,7 @@ impl Authenticator {
     pub async fn audit(&self, name: Option<&str>, limit: usize, after: Option<&str>) -> Result<Audit, EngineError> {
         let mut cursor = after.map_or(Ok(AuditClass::ALL.map(|_| u64::MAX)), parse_cursor)?;
         let mut page = Audit::default();
-        if !self.0.engine.access().has_tables() {
+        if !self.0.engine.cluster().has_meta_tables() {
             return Ok(page);
         }
         self.flush_audit().await;

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::keys::PublicKey;
-use super::signature::Algorithm;
+use super::signature::{Algorithm, RSA_BITS};
 use super::{JwtError, invalid};
 
 /// The values of `typ` for JWTs that a provider signs for other purposes (RFC 8725, section 3.11). Providers have their
@@ -87,14 +87,13 @@ impl<'a> UnverifiedJwt<'a> {
     /// Returns the refusal of a JWT that none of `keys` verifies.
     pub(super) fn refusal(&self, keys: &[PublicKey]) -> JwtError {
         let mut candidates = keys.iter().filter(|key| key.fits(self.algorithm, self.key_id.as_deref()));
-        match candidates.find_map(|key| key.material.needed_bits(self.algorithm)) {
-            Some(bits) => invalid(&format!(
-                "is not signed by a usable key of the identity provider; its algorithm needs an RSA key of {} to {} bits",
-                bits.start(),
-                bits.end()
-            )),
-            None => invalid("is not signed by a key of the identity provider"),
+        if candidates.any(|key| key.material.has_wrong_size(self.algorithm)) {
+            let (min, max) = RSA_BITS.into_inner();
+            return invalid(&format!(
+                "is not signed by a usable key of the identity provider; its algorithm needs an RSA key of {min} to {max} bits"
+            ));
         }
+        invalid("is not signed by a key of the identity provider")
     }
 }
 

@@ -6,6 +6,8 @@ use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPubli
 use serde::Deserialize;
 
 pub(super) const ED25519_KEY_BYTES: usize = 32;
+/// The sizes of RSA keys that verify, in bits. RFC 7518 requires the minimum, and `ring` sets the maximum.
+pub(super) const RSA_BITS: RangeInclusive<usize> = 2_048..=8_192;
 
 /// The values of `alg` in RFC 7518 and RFC 8037, without `none` and `ES512`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -32,24 +34,16 @@ impl Algorithm {
         matches!(self, Self::Hs256 | Self::Hs384 | Self::Hs512)
     }
 
-    /// RFC 7518 requires keys of 2,048 bits. Shorter ones are accepted where `ring` allows it, because released builds
-    /// accept them.
     fn rsa_parameters(self) -> Option<&'static RsaParameters> {
         match self {
-            Self::Rs256 => Some(&signature::RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY),
+            Self::Rs256 => Some(&signature::RSA_PKCS1_2048_8192_SHA256),
             Self::Rs384 => Some(&signature::RSA_PKCS1_2048_8192_SHA384),
-            Self::Rs512 => Some(&signature::RSA_PKCS1_1024_8192_SHA512_FOR_LEGACY_USE_ONLY),
+            Self::Rs512 => Some(&signature::RSA_PKCS1_2048_8192_SHA512),
             Self::Ps256 => Some(&signature::RSA_PSS_2048_8192_SHA256),
             Self::Ps384 => Some(&signature::RSA_PSS_2048_8192_SHA384),
             Self::Ps512 => Some(&signature::RSA_PSS_2048_8192_SHA512),
             _ => None,
         }
-    }
-
-    /// Returns the key sizes of [`Algorithm::rsa_parameters`], in bits.
-    fn rsa_bits(self) -> Option<RangeInclusive<usize>> {
-        let min = if matches!(self, Self::Rs256 | Self::Rs512) { 1_024 } else { 2_048 };
-        self.rsa_parameters().map(|_| min..=8_192)
     }
 }
 
@@ -67,10 +61,10 @@ impl KeyMaterial {
         Self::Rsa(RsaPublicKeyComponents { n: trim(modulus), e: trim(exponent) })
     }
 
-    /// Returns the sizes that `algorithm` needs, in bits, if this is an RSA key of another size.
-    pub(super) fn needed_bits(&self, algorithm: Algorithm) -> Option<RangeInclusive<usize>> {
-        let Self::Rsa(key) = self else { return None };
-        algorithm.rsa_bits().filter(|allowed| !allowed.contains(&(key.n.len() * 8)))
+    /// Returns whether this is an RSA key for `algorithm` whose size is outside [`RSA_BITS`].
+    pub(super) fn has_wrong_size(&self, algorithm: Algorithm) -> bool {
+        let Self::Rsa(key) = self else { return false };
+        algorithm.rsa_parameters().is_some() && !RSA_BITS.contains(&(key.n.len() * 8))
     }
 
     /// Returns whether this key signed `message`. An algorithm for another type of key never verifies.

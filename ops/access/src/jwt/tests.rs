@@ -159,10 +159,10 @@ fn pem_of(label: &str, der: &[u8]) -> String {
 #[tokio::test]
 async fn rsa_key_with_padded_lengths_and_a_negative_modulus_verifies() {
     let keys: BTreeMap<String, KeyFixture> = serde_json::from_str(include_str!("fixtures/forms.json")).unwrap();
-    let key = &keys["RSA-1024"];
+    let key = &keys["RSA-2048"];
     let der = der_of(&key.forms["PKCS #1"]);
-    let numbers = der.strip_prefix(b"\x30\x81\x89\x02\x81\x81\x00").unwrap();
-    let pem = pem_of("RSA PUBLIC KEY", &[b"\x30\x82\x00\x89\x02\x82\x00\x80", numbers, b"trailing"].concat());
+    let numbers = der.strip_prefix(b"\x30\x82\x01\x0a\x02\x82\x01\x01\x00").unwrap();
+    let pem = pem_of("RSA PUBLIC KEY", &[b"\x30\x83\x00\x01\x0a\x02\x83\x00\x01\x00", numbers, b"trailing"].concat());
     with_keys(pem, settings()).unwrap().verify(&key.jwts["RS256"]).await.unwrap();
 }
 
@@ -237,9 +237,25 @@ async fn jwt_of_another_client_needs_the_audience_of_the_api_or_an_entry() {
 async fn rsa_key_that_is_too_short_is_named_as_the_cause() {
     let key = json!({"kty": "RSA", "n": URL_SAFE_NO_PAD.encode([0xff; 128]), "e": "AQAB"});
     let verifier = with_keys(key.to_string(), settings()).unwrap();
-    for (algorithm, cause) in [("PS256", "2048 to 8192 bits"), ("RS256", "not signed by a key")] {
+    for (algorithm, cause) in [("PS256", "2048 to 8192 bits"), ("RS256", "2048 to 8192 bits"), ("EdDSA", "by a key")] {
         let error = verifier.verify(&sign_with(&json!({"alg": algorithm}), 1, &json!({}))).await.unwrap_err();
         assert!(error.to_string().contains(cause), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn key_set_with_a_short_rsa_key_verifies_only_with_its_other_key() {
+    let keys: BTreeMap<String, KeyFixture> = serde_json::from_str(include_str!("fixtures/forms.json")).unwrap();
+    let (short, good) = (&keys["RSA-1024"], &keys["RSA-2048"]);
+    let key_set = format!(r#"{{"keys": [{}, {}]}}"#, short.forms["JWK"], good.forms["JWK"]);
+    let pem_bundle = format!("{}\n{}", short.forms["public key"], good.forms["public key"]);
+    for text in [key_set, pem_bundle] {
+        let verifier = with_keys(text, settings()).unwrap();
+        for algorithm in ["RS256", "RS512"] {
+            verifier.verify(&good.jwts[algorithm]).await.unwrap();
+            let error = verifier.verify(&short.jwts[algorithm]).await.unwrap_err();
+            assert!(error.to_string().contains("2048 to 8192 bits"), "{error}");
+        }
     }
 }
 
@@ -268,7 +284,7 @@ async fn every_key_form_verifies_only_its_own_unchanged_jwts() {
             for (signer, signed) in &keys {
                 for (algorithm, jwt) in &signed.jwts {
                     let case = format!("{kind} as {form}, {algorithm} by {signer}");
-                    assert_eq!(verifier.verify(jwt).await.is_ok(), signer == kind, "{case}");
+                    assert_eq!(verifier.verify(jwt).await.is_ok(), signer == kind && kind != "RSA-1024", "{case}");
                     let forged = jwt.replace(jwt.split('.').nth(1).unwrap(), &other_claims);
                     assert!(verifier.verify(&forged).await.is_err(), "{case}");
                 }
