@@ -1,4 +1,4 @@
-//! Compares this build with the OpenAPI documents of all releases. `tests/released/README.md` describes the files.
+//! Compares this build with the OpenAPI document of the previous release. `tests/released/README.md` describes the file.
 
 mod compare;
 mod schema;
@@ -13,42 +13,45 @@ use super::*;
 use compare::{Comparison, Reader};
 use schema::Schema;
 
-/// Operations whose success the first two documents describe wrongly. Those releases already responded as this build
-/// does.
-const MISDESCRIBED: [(&str, &str); 5] = [
-    ("delete", "/deployments/{id}"),
-    ("delete", "/invocations/{id}"),
-    ("delete", "/schedules/{name}"),
-    ("patch", "/schedules/{name}/{order}"),
-    ("post", "/services/{name}/state"),
+/// The fields and variants that this release removes on purpose, each with its schema. The changelog has their upgrade
+/// steps.
+const REMOVED: &[(&str, &str)] = &[
+    ("Invocation", "failures"),
+    ("Invocation", "scheduled_at"),
+    ("InvocationDetails", "failures"),
+    ("InvocationDetails", "scheduled_at"),
+    ("IndexStatus", "waiting"),
 ];
 
-struct Release {
-    commit: String,
-    document: Value,
-}
-
-static RELEASES: LazyLock<Vec<Release>> = LazyLock::new(|| {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released/openapi");
-    let read = |path: &Path| {
-        let commit = path.file_stem().unwrap().to_str().unwrap().to_owned();
-        let mut document: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
-        if ["5a508b6", "de7fa5a"].contains(&commit.as_str()) {
-            for (method, path) in MISDESCRIBED {
-                document["paths"][path][method]["responses"].as_object_mut().unwrap().remove("200").unwrap();
-            }
-        }
-        Release { commit, document }
-    };
-    std::fs::read_dir(folder).unwrap().map(|entry| read(&entry.unwrap().path())).collect()
+/// The document of the previous release, without [`REMOVED`].
+static PREVIOUS: LazyLock<Value> = LazyLock::new(|| {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released");
+    let commit = std::fs::read_to_string(folder.join("previous/commit.txt")).unwrap();
+    let file = folder.join(format!("openapi/{}.json", commit.trim()));
+    let text = std::fs::read(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+    let mut document: Value = serde_json::from_slice(&text).unwrap();
+    for (schema, member) in REMOVED {
+        let existed = remove(&mut document["components"]["schemas"][schema], member);
+        assert!(existed, "the previous release has no `{member}` in {schema}: delete it from `REMOVED`");
+    }
+    document
 });
+
+/// Removes a field or a variant from `schema`, and returns whether it was there.
+fn remove(schema: &mut Value, member: &str) -> bool {
+    if let Some(variants) = schema.get_mut("enum").and_then(Value::as_array_mut) {
+        let place = variants.iter().position(|variant| variant == member);
+        return place.map(|place| variants.remove(place)).is_some();
+    }
+    schema["properties"].as_object_mut().is_some_and(|fields| fields.remove(member).is_some())
+}
 
 /// Returns the schema of the JSON body of a request or a response.
 fn body<'a>(document: &'a Value, message: &'a Value) -> Schema<'a> {
     Schema::new(document, &message["content"]["application/json"]["schema"])
 }
 
-/// Asserts that programs written for each release can read `response`, and returns it.
+/// Asserts that programs written for the previous release can read `response`, and returns it.
 pub(super) async fn check_response(route: &Route, response: Response) -> Response {
     if response.headers().get(CONTENT_TYPE).is_none_or(|media| media != "application/json") {
         return response;
@@ -56,11 +59,9 @@ pub(super) async fn check_response(route: &Route, response: Response) -> Respons
     let (head, content) = response.into_parts();
     let bytes = content.collect().await.unwrap().to_bytes();
     let value: Value = serde_json::from_slice(&bytes).unwrap();
-    for Release { commit, document } in &*RELEASES {
-        let operation = &document["paths"][route.path][route.method];
-        let faults = body(document, &operation["responses"][head.status.as_str()]).faults(&value, "");
-        assert!(faults.is_empty(), "{} {} breaks programs for {commit}: {faults:#?}", route.method, route.path);
-    }
+    let operation = &PREVIOUS["paths"][route.path][route.method];
+    let faults = body(&PREVIOUS, &operation["responses"][head.status.as_str()]).faults(&value, "");
+    assert!(faults.is_empty(), "{} {} breaks programs for the previous release: {faults:#?}", route.method, route.path);
     Response::from_parts(head, bytes.into())
 }
 
@@ -101,36 +102,28 @@ fn broken_promises(old: &Value, new: &Value) -> Vec<String> {
 
 /// This covers the routes and fields that no other test of this crate reaches.
 #[tokio::test]
-async fn document_keeps_the_promises_of_every_release() {
-    let current = TestApi::default().get("/openapi").await;
-    let broken = RELEASES.iter().flat_map(|Release { commit, document }| {
-        broken_promises(document, &current).into_iter().map(move |fault| format!("{commit}: {fault}"))
-    });
-    let broken: Vec<_> = broken.collect();
+async fn document_keeps_the_promises_of_the_previous_release() {
+    let broken = broken_promises(&PREVIOUS, &TestApi::default().get("/openapi").await);
     assert!(broken.is_empty(), "{broken:#?}");
 }
 
 #[test]
-fn every_release_in_the_table_of_feature_levels_has_a_document() {
-    let rows = include_str!("../../../../actors/model/src/codec.rs").lines().filter(|line| line.starts_with("//! | "));
-    let commits = rows.filter_map(|row| row.split('|').nth(2)?.split('`').nth(1));
-    // The first release had no document.
-    let mut commits: Vec<_> = commits.filter(|commit| *commit != "3afbe5d").collect();
-    let mut stored: Vec<_> = RELEASES.iter().map(|release| release.commit.as_str()).collect();
-    commits.sort_unstable();
-    stored.sort_unstable();
-    assert_eq!(stored, commits);
+fn field_that_is_gone_or_became_optional_is_reported() {
+    let mut changed = PREVIOUS.clone();
+    let invocation = &mut changed["components"]["schemas"]["Invocation"];
+    assert!(remove(invocation, "trace_id"));
+    invocation["required"].as_array_mut().unwrap().retain(|name| name != "journal_retention");
+    let broken = broken_promises(&PREVIOUS, &changed);
+    for fault in [".trace_id is gone", ".journal_retention is required by its reader"] {
+        assert!(broken.iter().any(|text| text.contains(fault)), "{broken:#?}");
+    }
 }
 
-/// `be8915ac` broke this promise, which shows that the comparison finds such changes.
 #[test]
-fn field_that_became_optional_is_reported() {
-    let document = |commit: &str| &RELEASES.iter().find(|release| release.commit == commit).unwrap().document;
-    let broken = broken_promises(document("5a508b6"), document("be8915ac"));
-    assert!(broken.iter().any(|fault| fault.contains("journal_retention")), "{broken:#?}");
-    let handler = json!({ "$ref": "#/components/schemas/Handler" });
-    let faults = Schema::new(document("5a508b6"), &handler).faults(&json!({ "name": 7 }), "");
-    for fault in [".journal_retention is absent", ".name has the type integer"] {
+fn response_with_a_missing_or_mistyped_field_is_reported() {
+    let invocation = json!({ "$ref": "#/components/schemas/Invocation" });
+    let faults = Schema::new(&PREVIOUS, &invocation).faults(&json!({ "id": 7 }), "");
+    for fault in [".journal_retention is absent", ".id has the type integer"] {
         assert!(faults.contains(&fault.to_owned()), "{faults:#?}");
     }
 }
