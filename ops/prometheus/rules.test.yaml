@@ -279,51 +279,6 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'abide_pending_oldest_age_seconds{job="abide", instance="a"}', values: 0+60x90}
-      - {series: 'abide_invocations{job="abide", status="pending"}', values: 0+10x90}
-      - {series: 'abide_pending_oldest_age_seconds{job="draining"}', values: 0+60x90}
-      - {series: 'abide_invocations{job="draining", status="pending"}', values: 900-10x90}
-    alert_rule_test:
-      - {alertname: AbideQueueGrowing, eval_time: 8m, exp_alerts: []}
-      - alertname: AbideQueueGrowing
-        eval_time: 11m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: abide}
-            exp_annotations:
-              summary: "Queues are growing, and the oldest invocation has waited 11m 0s."
-              runbook: ops/manual/src/operate/alerts.md#abidequeuegrowing
-
-  - interval: 1m
-    input_series:
-      - {series: 'abide_invocations{job="abide", status="paused"}', values: 0x9 3x80}
-      - {series: 'abide_invocations{job="abide", status="running"}', values: 7x90}
-    alert_rule_test:
-      - {alertname: AbideInvocationsPaused, eval_time: 14m, exp_alerts: []}
-      - alertname: AbideInvocationsPaused
-        eval_time: 15m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: abide, status: paused}
-            exp_annotations:
-              summary: "Paused invocations: 3."
-              runbook: ops/manual/src/operate/alerts.md#abideinvocationspaused
-
-  - interval: 1m
-    input_series:
-      - {series: 'abide_invocations{job="abide", status="backing-off"}', values: 0x9 1x4 0 1x70}
-      - {series: 'abide_invocations{job="waiting", status="backing-off"}', values: 2x90}
-      - {series: 'abide_transactions_postponed{job="waiting"}', values: 2x90}
-    alert_rule_test:
-      - {alertname: AbideInvocationsRetrying, eval_time: 24m, exp_alerts: []}
-      - alertname: AbideInvocationsRetrying
-        eval_time: 25m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: abide, status: backing-off}
-            exp_annotations:
-              summary: "Invocations keep failing and retrying."
-              runbook: ops/manual/src/operate/alerts.md#abideinvocationsretrying
-
-  - interval: 1m
-    input_series:
       - {series: 'abide_deadlocks{job="abide", instance="a"}', values: 0x9 1x80}
       - {series: 'abide_deadlocks{job="abide", instance="b"}', values: 0x9 2x80}
     alert_rule_test:
@@ -366,21 +321,6 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'abide_dead_letters{job="abide", instance="a", partition="p0"}', values: 0x9 2x80}
-      - {series: 'abide_dead_letters{job="abide", instance="b", partition="p0"}', values: 0x9 2x80}
-      - {series: 'abide_dead_letters{job="abide", instance="b", partition="p1"}', values: 0x9 2x80}
-    alert_rule_test:
-      - {alertname: AbideDeadLetters, eval_time: 14m, exp_alerts: []}
-      - alertname: AbideDeadLetters
-        eval_time: 15m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: abide}
-            exp_annotations:
-              summary: "Dead letters: 4."
-              runbook: ops/manual/src/operate/alerts.md#abidedeadletters
-
-  - interval: 1m
-    input_series:
       - {series: 'abide_index_rejections_total{job="abide", reason="not_ready"}', values: 0x9 1+1x80}
       - {series: 'abide_index_rejections_total{job="abide", reason="invalid"}', values: 0+1x90}
     alert_rule_test:
@@ -399,6 +339,8 @@ tests:
       - {series: 'abide_invocations_completed_total{job="abide", service="Mail", handler="send", outcome="success"}', values: 0+60x90}
       - {series: 'abide_invocations_completed_total{job="abide", service="Mail", handler="list", outcome="failure"}', values: 0+6x90}
       - {series: 'abide_invocations_completed_total{job="abide", service="Mail", handler="list", outcome="success"}', values: 0+60x90}
+      - {series: 'abide_handler_faults_total{job="abide", service="Mail", handler="send"}', values: 0+60x90}
+      - {series: 'abide_handler_faults_total{job="abide", service="Mail", handler="list"}', values: 0+6x90}
     alert_rule_test:
       - {alertname: AbideHandlerFailing, eval_time: 5m, exp_alerts: []}
       - alertname: AbideHandlerFailing
@@ -552,8 +494,6 @@ tests:
   # A constant backlog fires, even if one scrape misses it. One that drains does not, and neither does a long but fast one.
   - interval: 1m
     input_series:
-      - {series: 'abide_build_info{job="abide", instance="a"}', values: 1x30}
-      - {series: 'abide_handler_faults_total{job="abide", instance="a", service="unknown", handler="unknown"}', values: 0x30}
       - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="encode", waits_for="slot"}', values: 50x6 0 50x22}
       - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="encode", waits_for="key"}', values: 0x30}
       - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="a", service="Video", handler="encode"}', values: 0+60x6 0 480+60x22}
@@ -561,8 +501,6 @@ tests:
       - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="a", service="Video", handler="import"}', values: 0+60x30}
       - {series: 'abide_handler_backlog_invocations{job="abide", instance="a", service="Video", handler="view", waits_for="key"}', values: 900x30}
       - {series: 'abide_handler_backlog_age_seconds{job="abide", instance="a", service="Video", handler="view"}', values: 20x30}
-      - {series: 'abide_pending_oldest_age_seconds{job="abide", instance="a"}', values: 0+60x30}
-      - {series: 'abide_invocations{job="abide", status="pending"}', values: 0+10x30}
     alert_rule_test:
       - {alertname: AbideQueueGrowing, eval_time: 8m, exp_alerts: []}
       - alertname: AbideQueueGrowing
@@ -629,19 +567,14 @@ tests:
     promql_expr_test:
       - {expr: 'count_over_time(ALERTS{alertname="AbideQueueGrowing", alertstate="firing"}[30m])', eval_time: 30m, exp_samples: []}
 
-  # The gauges by handler replace those of the whole job. Retries that succeed raise nothing.
+  # Retries that succeed raise nothing.
   - interval: 1m
     input_series:
-      - {series: 'abide_build_info{job="abide", instance="a"}', values: 1x30}
-      - {series: 'abide_handler_faults_total{job="abide", instance="a", service="unknown", handler="unknown"}', values: 0x30}
       - {series: 'abide_handler_paused_invocations{job="abide", instance="a", service="Mail", handler="send"}', values: _x10 3x20}
-      - {series: 'abide_invocations{job="abide", status="paused"}', values: 0x9 3x20}
       - {series: 'abide_handler_dead_letters{job="abide", instance="a", service="Mail", handler="send"}', values: _x10 2x20}
       - {series: 'abide_handler_dead_letters{job="abide", instance="b", service="Mail", handler="send"}', values: _x10 2x20}
-      - {series: 'abide_dead_letters{job="abide", instance="a", partition="p0"}', values: 0x9 4x20}
       - {series: 'abide_handler_failing_invocations{job="abide", instance="a", service="Mail", handler="send"}', values: _x10 7x20}
       - {series: 'abide_handler_failing_invocations{job="abide", instance="a", service="Mail", handler="list"}', values: 0x11 1 0x18}
-      - {series: 'abide_invocations{job="abide", status="backing-off"}', values: 9x30}
     alert_rule_test:
       - {alertname: AbideInvocationsPaused, eval_time: 14m, exp_alerts: []}
       - alertname: AbideInvocationsPaused
@@ -667,22 +600,6 @@ tests:
             exp_annotations:
               summary: "Invocations of Mail/send keep failing and retrying."
               runbook: ops/manual/src/operate/alerts.md#abideinvocationsretrying
-
-  # During an upgrade, the older node b has only the gauge of the whole job.
-  - interval: 1m
-    input_series:
-      - {series: 'abide_build_info{job="abide", instance="a"}', values: 1x30}
-      - {series: 'abide_handler_faults_total{job="abide", instance="a", service="unknown", handler="unknown"}', values: 0x30}
-      - {series: 'abide_build_info{job="abide", instance="b"}', values: 1x30}
-      - {series: 'abide_dead_letters{job="abide", instance="b", partition="p0"}', values: 0x9 2x20}
-    alert_rule_test:
-      - alertname: AbideDeadLetters
-        eval_time: 15m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: abide}
-            exp_annotations:
-              summary: "Dead letters: 2."
-              runbook: ops/manual/src/operate/alerts.md#abidedeadletters
 
   # A limit that rejects half of the requests does its job.
   - interval: 1m

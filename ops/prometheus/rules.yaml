@@ -7,12 +7,8 @@ groups:
         expr: sum by (job, service, handler) (rate(abide_invocations_completed_total{outcome!="cancelled"}[5m]))
       - record: job_handler:abide_invocations_failed:rate5m
         expr: sum by (job, service, handler) (rate(abide_invocations_completed_total{outcome="failure"}[5m]))
-      # Nodes before 0.1.16 do not tell faults from refusals, so all their failures count.
       - record: job_handler:abide_faults:rate5m
-        expr: |-
-          sum by (job, service, handler) (
-            rate(abide_handler_faults_total[5m]) or ignoring (outcome) rate(abide_invocations_completed_total{outcome="failure"}[5m])
-          )
+        expr: sum by (job, service, handler) (rate(abide_handler_faults_total[5m]))
       - record: job_handler:abide_failed_attempts:rate5m
         expr: sum by (job, service, handler) (rate(abide_handler_failed_attempts_total[5m]))
       - record: job_handler:abide_duration_seconds:p99_5m
@@ -34,38 +30,22 @@ groups:
         expr: histogram_quantile(0.99, sum by (job, service, handler, le) (rate(abide_ingress_request_seconds_bucket[5m])))
       - record: job_status:abide_invocations:sum
         expr: sum by (job, status) (abide_invocations)
-      # Earlier releases do not count postponed transactions.
-      - record: job_status:abide_invocations_failing:sum
-        expr: |-
-          job_status:abide_invocations:sum{status="backing-off"} - on (job) group_left () sum by (job) (abide_transactions_postponed)
-          or job_status:abide_invocations:sum{status="backing-off"}
       - record: job_partition:abide_spare_voters:max
         expr: max by (job, partition) (abide_partition_voters_reachable - floor((abide_partition_voters > 1) / 2) - 1)
       - record: job:abide_snapshot_interval_seconds:max
         expr: max by (job) (abide_snapshot_interval_seconds)
-      # A single voter has no failovers, and nodes before 0.1.16 do not count them. Every new term counts there.
+      # A single voter has no failovers, so every new term counts there.
       - record: job_partition:abide_lost_leaders:increase15m
         expr: |-
           sum by (job, partition) (increase(abide_partition_failovers_total[15m]))
             and on (job, partition) max_over_time(abide_partition_voters[15m]) > 1
           or max by (job, partition) (changes(abide_partition_term[15m]))
-
-      # Nodes before 0.1.16 lack the gauges by handler. While a job has such a node, the next rules add a series for the whole job.
-      - record: job:abide_handler_gauges:complete
-        expr: count by (job) (count by (job, instance) (abide_handler_faults_total)) >= count by (job) (abide_build_info)
       - record: job_handler:abide_paused_invocations:sum
-        expr: |-
-          sum by (job, service, handler) (abide_handler_paused_invocations)
-          or (job_status:abide_invocations:sum{status="paused"} unless on (job) job:abide_handler_gauges:complete)
+        expr: sum by (job, service, handler) (abide_handler_paused_invocations)
       - record: job_handler:abide_dead_letters:sum
-        expr: |-
-          sum by (job, service, handler) (abide_handler_dead_letters)
-          or (sum by (job) (max by (job, partition) (abide_dead_letters)) unless on (job) job:abide_handler_gauges:complete)
-      # The older gauge counts every retry, so it must stay positive for ten minutes.
+        expr: sum by (job, service, handler) (abide_handler_dead_letters)
       - record: job_handler:abide_failing_invocations:sum
-        expr: |-
-          sum by (job, service, handler) (abide_handler_failing_invocations)
-          or (min_over_time(max_over_time(job_status:abide_invocations_failing:sum[2m])[10m:1m]) unless on (job) job:abide_handler_gauges:complete)
+        expr: sum by (job, service, handler) (abide_handler_failing_invocations)
       # The age of a backlog, or 0 if it will be gone within six hours at its pace of the last four minutes. The pace covers all
       # queues of a handler, because one stays full while the one before it drains.
       - record: job_handler_wait:abide_stalled_backlog_age_seconds:max
@@ -74,10 +54,6 @@ groups:
             * on (job, service, handler) group_right () (job_handler_wait:abide_backlog_invocations:median1m > bool 0)
             * on (job, service, handler) group_left ()
             (sum by (job, service, handler) (predict_linear(job_handler_wait:abide_backlog_invocations:median1m[4m], 6 * 3600)) > bool 0)
-          or (
-            max by (job) (abide_pending_oldest_age_seconds) * on (job) (delta(job_status:abide_invocations:sum{status="pending"}[10m]) > bool 0)
-            unless on (job) job:abide_handler_gauges:complete
-          )
       # This median sees every scrape, even if the rules run only once per minute. One wrong size would spoil three periods below.
       - record: job_handler:abide_backlog_invocations:median1m
         expr: quantile_over_time(0.5, sum by (job, service, handler) (abide_handler_backlog_invocations)[1m:15s])
@@ -271,8 +247,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ if $labels.handler }}Invocations of {{ $labels.service }}/{{ $labels.handler }} queue for a {{ $labels.waits_for }}
-            {{- else }}Queues are growing{{ end }}, and the oldest invocation has waited {{ $value | humanizeDuration }}.
+            Invocations of {{ $labels.service }}/{{ $labels.handler }} queue for a {{ $labels.waits_for }},
+            and the oldest invocation has waited {{ $value | humanizeDuration }}.
           runbook: ops/manual/src/operate/alerts.md#abidequeuegrowing
 
       - alert: AbideInvocationsPaused
@@ -280,7 +256,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Paused invocations{{ with $labels.handler }} of {{ $labels.service }}/{{ . }}{{ end }}: {{ $value }}."
+          summary: "Paused invocations of {{ $labels.service }}/{{ $labels.handler }}: {{ $value }}."
           runbook: ops/manual/src/operate/alerts.md#abideinvocationspaused
 
       - alert: AbideInvocationsRetrying
@@ -288,7 +264,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Invocations{{ with $labels.handler }} of {{ $labels.service }}/{{ . }}{{ end }} keep failing and retrying."
+          summary: "Invocations of {{ $labels.service }}/{{ $labels.handler }} keep failing and retrying."
           runbook: ops/manual/src/operate/alerts.md#abideinvocationsretrying
 
       - alert: AbideDeadlock
@@ -328,7 +304,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Dead letters{{ with $labels.handler }} of {{ $labels.service }}/{{ . }}{{ end }}: {{ $value }}."
+          summary: "Dead letters of {{ $labels.service }}/{{ $labels.handler }}: {{ $value }}."
           runbook: ops/manual/src/operate/alerts.md#abidedeadletters
 
       - alert: AbideHandlerFailing
