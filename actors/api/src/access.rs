@@ -108,11 +108,9 @@ impl Identity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UiSessionId {
     pub id: u64,
-    /// In ms since the Unix epoch. It is 0 in the cookies of earlier releases.
-    #[serde(default)]
+    /// In ms since the Unix epoch.
     pub started_at: u64,
-    /// A hash of the user's name and issuer. It is 0 in the cookies of earlier releases.
-    #[serde(default)]
+    /// A hash of the user's name and issuer.
     pub user: u64,
 }
 

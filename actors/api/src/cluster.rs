@@ -28,8 +28,8 @@ pub struct Cluster {
     pub partitions: Vec<Partition>,
     /// The problems, most severe first.
     pub problems: Vec<Problem>,
-    /// The state of the backups. Older nodes leave it out.
-    pub backups: Option<Backups>,
+    /// The state of the backups.
+    pub backups: Backups,
     /// The deploy or restart that is in progress, if any.
     pub rollout: Option<Rollout>,
 }
@@ -44,7 +44,6 @@ pub struct Backups {
     /// returns to this time.
     pub consistent_at: Option<Time>,
     /// Whether all saving nodes have `snapshot.key` set.
-    #[serde(default)]
     pub encrypted: bool,
     /// The continuous backup; absent if it is off.
     #[serde(default)]
@@ -61,7 +60,6 @@ pub struct ContinuousBackup {
     /// The newest periods in which every moment can be restored, oldest first.
     pub ranges: Vec<RestorableRange>,
     /// The end of the uploaded log of each partition, from partition 0 on. A copy of the store may end earlier.
-    #[serde(default)]
     pub uploaded: Vec<UploadedLog>,
 }
 
@@ -99,8 +97,7 @@ pub struct Problem {
     pub about: Vec<String>,
     /// The cause and the action as one sentence.
     pub text: String,
-    /// The cause alone. Older nodes omit it.
-    #[serde(default)]
+    /// The cause alone.
     pub cause: String,
     /// The next step for an operator.
     pub action: Option<String>,

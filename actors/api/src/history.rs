@@ -51,15 +51,12 @@ pub struct Throughput {
     /// The number of invocations that ended.
     pub ended: u64,
     /// How many of them were cancelled. The share of faults leaves them out.
-    #[serde(default)]
     pub cancelled: u64,
     /// How many of them failed, including refusals with a 4xx code. Cancellations do not count.
     pub failed: u64,
     /// How many of the failures were faults: timeouts, and codes other than 4xx.
-    #[serde(default)]
     pub faults: u64,
     /// The number of attempts that failed. Their invocations may still succeed.
-    #[serde(default)]
     pub failed_attempts: u64,
     /// The estimated median latency.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -32,7 +32,6 @@ pub struct IndexSummary {
     /// Whether it stores a count for each value of the first field.
     pub counted: bool,
     /// Whether each value of its field may belong to only one object of a scope.
-    #[serde(default)]
     pub unique: bool,
     /// Whether the ingress of the responding node serves it.
     pub public: bool,
@@ -67,7 +66,6 @@ impl IndexSummary {
             IndexStatus::Building => format!("{backfilled} objects, {ready_partitions} of {partitions} partitions"),
             IndexStatus::Missing => format!("in {missing_partitions} of {partitions} partitions"),
             IndexStatus::Dropping => format!("gone in {missing_partitions} of {partitions} partitions"),
-            IndexStatus::Waiting => "for the upgrade of all nodes".to_owned(),
             IndexStatus::Ready | IndexStatus::Unknown => return None,
         })
     }
@@ -89,8 +87,6 @@ pub enum IndexStatus {
     Building,
     /// Some partitions lack it.
     Missing,
-    /// Some nodes run a build without indexes.
-    Waiting,
     /// Its rows are being removed.
     Dropping,
     /// A status of a later build.

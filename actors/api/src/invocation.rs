@@ -237,27 +237,15 @@ pub struct Invocation {
     /// The reason for waiting. Lists contain only the first link of the chain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<Why>,
-    /// The older name of `retry_count`.
-    #[serde(default)]
-    pub failures: u32,
-    /// The older name of `scheduled_start_at`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub scheduled_at: Option<Time>,
     /// The code of `last_failure`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_failure_error_code: Option<u32>,
-    /// The older name of `journal_size`, in Rust only.
-    #[serde(skip)]
-    pub journal_len: u32,
 }
 
 impl Invocation {
-    /// Sets the fields that repeat other fields under older names. Call this before the document goes to a user.
+    /// Repeats the code of `last_failure` under Restate's name. Call this before the document goes to a user.
     pub fn fill_aliases(&mut self) {
-        self.failures = self.retry_count;
-        self.scheduled_at = self.scheduled_start_at;
         self.last_failure_error_code = self.last_failure.as_ref().map(|failure| failure.code);
-        self.journal_len = self.journal_size;
     }
 }
 

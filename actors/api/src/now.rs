@@ -20,8 +20,7 @@ pub struct Now {
     /// The reason why requests to this node would fail, as `GET /ready` reports it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_ready: Option<String>,
-    /// The problems of all kinds, most severe first. Older nodes omit them.
-    #[serde(default)]
+    /// The problems of all kinds, most severe first.
     pub problems: Vec<ProblemRow>,
     /// The number of further problems that exceed the limit of their kind.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -30,7 +29,7 @@ pub struct Now {
     pub troubles: Vec<Trouble>,
     /// The handlers with unfinished invocations or recent activity.
     pub handlers: Vec<HandlerNow>,
-    /// The partitions missing from this data. They did not respond, or they keep no counts until all nodes are upgraded.
+    /// The partitions missing from this data, because they did not respond.
     #[serde(default, skip_serializing_if = "is_default")]
     pub silent: Vec<String>,
     /// Mailboxes that are at least half full, the longest first; at most 20.
@@ -59,14 +58,6 @@ impl CrowdedMailbox {
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.queued >= self.limit
-    }
-
-    /// Describes the mailbox for operators. The key is not escaped.
-    #[must_use]
-    pub fn sentence(&self) -> String {
-        let Self { service, key, queued, limit } = self;
-        let state = if self.is_full() { "is full and refuses clients" } else { "is filling up" };
-        format!("The mailbox of {service}/{key} {state}: {queued} of {limit} invocations.")
     }
 }
 
@@ -138,10 +129,8 @@ pub struct Activity {
     /// How many of them failed, including refusals with a 4xx code. Cancellations do not count.
     pub failed: Vec<u32>,
     /// How many of the failures were faults: timeouts, and codes other than 4xx.
-    #[serde(default)]
     pub faults: Vec<u32>,
     /// The number of attempts that failed in each slot.
-    #[serde(default)]
     pub failed_attempts: Vec<u32>,
     /// The median time from the due time to completion.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -16,7 +16,7 @@ pub enum InvalidRelease {
     Control(char),
 }
 
-/// The code that a node runs. The node announces it as one text, which older nodes store and show unchanged.
+/// The code that a node runs. The node announces it as one text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeBuild<'a> {
     /// The version of Abide.

@@ -166,9 +166,8 @@ pub struct ScheduleDetails {
     /// The fields that lists also show.
     #[serde(flatten)]
     pub schedule: Schedule,
-    /// Changes with every edit, pause and resumption. Older nodes omit it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub version: Option<String>,
+    /// Changes with every edit, pause and resumption.
+    pub version: String,
     /// The argument as it was written. An argument that is not JSON is shown as a string.
     pub input: Box<RawValue>,
     /// Headers for the handler.

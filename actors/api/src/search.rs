@@ -1,5 +1,6 @@
 //! Translates the text of a search box into a filter, and describes its other matches.
 
+use abide_model::text::without_bom;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -96,7 +97,7 @@ pub fn filter_words(text: &str) -> Vec<&str> {
         escaped = quoted && char == '\\' && !escaped;
         !quoted && char.is_whitespace()
     };
-    text.trim_start_matches('\u{feff}').split(is_gap).filter(|word| !word.is_empty()).collect()
+    without_bom(text).split(is_gap).filter(|word| !word.is_empty()).collect()
 }
 
 #[cfg(test)]

@@ -132,7 +132,7 @@ impl ScanPlan {
 
     /// Returns the ranges to read, in order. Ranges of one table are sorted by key.
     ///
-    /// `listed` is whether the index exists: data of earlier builds has none until all nodes are upgraded.
+    /// `listed` is whether the index exists: the data of an old folder has none until its partition has built it.
     fn ranges(&self, listed: bool) -> Vec<Range> {
         let statuses = &self.filter.statuses;
         let service = self.filter.value("service");

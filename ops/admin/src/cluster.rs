@@ -54,7 +54,7 @@ async fn all<H: ClusterControl>(State(control): State<H>) -> Response {
         settings: settings::values(&view.wanted),
         nodes: render::nodes(&view),
         partitions: render::partitions(&view),
-        backups: Some(backups::summary(&view)),
+        backups: backups::summary(&view),
         problems: problems::find(&view),
         rollout: rollout::find(&view),
     })

@@ -2,10 +2,8 @@
 
 use abide_api::{LimitReport, LimitUsages, PermitsReleased};
 use abide_engine::engine::Engine;
-use abide_model::error::BUILD_TOO_OLD;
 use axum::Router;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{delete, get};
 
@@ -47,10 +45,6 @@ async fn release(
 ) -> Result<Response, AdminError> {
     let id = request::stored_id(&engine, &id).await?;
     let tenant = parameters.get("tenant").unwrap_or_default();
-    if !engine.limits().can_release_permits() {
-        let message = "some nodes run a build that cannot release permits: upgrade them first";
-        return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, BUILD_TOO_OLD, message));
-    }
     match engine.limits().release_permits(&name, &tenant, id).await? {
         0 => Err(AdminError::not_found(format!("{id} holds no permit of {}", subject(&name, &tenant)))),
         released => Ok(answer::json(&PermitsReleased { released })),

@@ -132,7 +132,7 @@ async fn drop_page(State(engine): State<Engine>, parameters: Parameters) -> Resu
     Ok(answer::json(&apply(&engine, Operation::Drop, page).await))
 }
 
-/// Redrives up to `limit` dead letters of a service. This route has no cursor, and remains for older clients.
+/// Redrives up to `limit` dead letters of a service. This route has no cursor, but takes an idempotency key.
 async fn redrive_first_page(
     State(engine): State<Engine>,
     Path(service): Path<String>,

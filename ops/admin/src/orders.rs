@@ -61,8 +61,7 @@ fn deployment(text: Option<&str>, default: Deployment) -> Result<Deployment, Adm
     match text {
         None => Ok(default),
         Some("keep") => Ok(Deployment::Keep),
-        // Earlier releases showed `dp_native` as the id.
-        Some("latest" | "dp_native" | NATIVE_DEPLOYMENT) => Ok(Deployment::Latest),
+        Some("latest" | NATIVE_DEPLOYMENT) => Ok(Deployment::Latest),
         // The id of a deployment is the version of its code.
         Some(version) if !version.is_empty() => Ok(Deployment::Version(version.to_owned())),
         Some(_) => Err(AdminError::invalid("`deployment` must be `keep`, `latest`, a deployment id or a code version")),
@@ -160,7 +159,7 @@ pub(super) fn parse(name: &str, parameters: &Parameters, now: Millis) -> Result<
     order(kind, &details, now)
 }
 
-/// The older route for cancel, kill and purge. It also responds with 202 for an invocation that has already completed.
+/// Restate's `DELETE` route for cancel, kill and purge. It also responds with 202 for a completed invocation.
 async fn end(
     State(engine): State<Engine>,
     Path(id): Path<String>,

@@ -2,6 +2,7 @@
 
 use abide_api::{ObjectName, SearchResults, input, search_filter};
 use abide_engine::engine::{Engine, SCHEDULES_PER_PAGE_MAX};
+use abide_model::text::without_bom;
 use abide_sdk::service::ServiceDescriptor;
 use axum::Router;
 use axum::extract::State;
@@ -25,7 +26,7 @@ async fn search(State(engine): State<Engine>, parameters: Parameters) -> Result<
     let text = parameters.get("text").unwrap_or_default();
     let mut found = SearchResults { filter: search_filter(&text), ..SearchResults::default() };
     request::filter(&found.filter)?;
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let text = without_bom(&text).trim();
     // Text that is a filter already selects only invocations.
     if text != found.filter {
         let text = input::unquote(text);

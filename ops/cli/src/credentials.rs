@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use abide_api::input;
+use abide_model::text::without_bom;
 use abide_tls::Authorities;
 use clap::Args;
 use ureq::tls::{Certificate, TlsConfig};
@@ -93,7 +94,7 @@ impl Credentials {
 /// Removes the quotes and white space that come with a pasted token. An error names only `source`, because the text is
 /// secret.
 fn parse_token(text: &str, source: &str) -> Result<String, CliError> {
-    let token = input::unquote(text.trim_start_matches('\u{feff}'));
+    let token = input::unquote(without_bom(text));
     let token = token.strip_prefix("Bearer ").unwrap_or(token);
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(CliError::Usage(format!("{source} holds no token: expected one word of ASCII characters")));

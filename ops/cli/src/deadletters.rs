@@ -88,12 +88,6 @@ impl Address {
     }
 }
 
-impl From<&LetterPlace> for Address {
-    fn from(place: &LetterPlace) -> Self {
-        Self { service: place.service.clone(), partition: place.partition.clone(), number: place.seq.to_string() }
-    }
-}
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operation {
     Redrive,
@@ -134,11 +128,9 @@ pub(crate) fn run(context: &CliContext, command: LettersCommand) -> Result<(), C
     match command {
         LettersCommand::List { service, handler, page } => {
             let path = Path::of(["deadletters"]).with("service", service).with("handler", handler.as_deref());
-            match &handler {
+            match handler {
                 None => context.show(&page.of(path), page.watch.watch, list),
-                Some(handler) => {
-                    context.output.watch(page.watch.watch, || page_of_handler(context, &path, &page, handler), list)
-                }
+                Some(_) => context.output.watch(page.watch.watch, || page_of_handler(context, &path, &page), list),
             }
         }
         LettersCommand::Describe { letter } => context.show(&letter.path(), None, describe),
@@ -147,16 +139,12 @@ pub(crate) fn run(context: &CliContext, command: LettersCommand) -> Result<(), C
     }
 }
 
-/// Returns the next page that has letters of `handler`, or the last page. An empty page would read as an empty list.
-fn page_of_handler(context: &CliContext, path: &Path, page: &PageArgs, handler: &str) -> Result<Letters, CliError> {
+/// Returns the next page that has letters, or the last page. An empty page would read as an empty list.
+fn page_of_handler(context: &CliContext, path: &Path, page: &PageArgs) -> Result<Letters, CliError> {
     let mut after = page.after().map(str::to_owned);
     loop {
         let path = path.clone().with("limit", Some(page.limit())).with("after", after);
-        let mut found = context.admin.get::<Letters>(&path)?.read();
-        // Nodes before 0.1.16 ignore the parameter.
-        if found.handler.is_none() {
-            found.deadletters.retain(|letter| is_of_handler(letter, Some(handler)));
-        }
+        let found = context.admin.get::<Letters>(&path)?.read();
         if !found.deadletters.is_empty() || found.next.is_none() {
             return Ok(found);
         }
@@ -178,10 +166,6 @@ fn change(context: &CliContext, operation: Operation, selection: SelectionArgs) 
         context.output.confirm(&question)?;
     }
     each(context, operation, &chosen.letters)
-}
-
-fn is_of_handler(letter: &Letter, handler: Option<&str>) -> bool {
-    handler.is_none() || letter.target_handler_name.as_deref() == handler
 }
 
 fn place(place: &LetterPlace) -> String {

@@ -38,8 +38,8 @@ pub(crate) fn run(context: &CliContext, args: EraseArgs) -> Result<(), CliError>
     if args.prefix.is_some() {
         match preview(context, &args) {
             Ok(keys) => context.output.note(&describe(&keys)),
-            // An erasure can begin while a partition has no leader. Nodes of earlier releases answer with 405.
-            Err(error @ CliError::Answered { status: 405 | 429 | 503 | 504, .. }) => {
+            // An erasure can begin while a partition has no leader.
+            Err(error @ CliError::Answered { status: 429 | 503 | 504, .. }) => {
                 context.output.note(&format!("The keys cannot be counted: {error}"));
             }
             Err(error) => return Err(error),

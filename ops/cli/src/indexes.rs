@@ -188,7 +188,6 @@ pub(crate) fn status(status: IndexStatus) -> TableCell {
         IndexStatus::Ready => TableCell::toned("ready", Tone::Good),
         IndexStatus::Building => TableCell::toned("building", Tone::Calm),
         IndexStatus::Missing => TableCell::toned("missing", Tone::Warning),
-        IndexStatus::Waiting => TableCell::toned("waiting", Tone::Warning),
         IndexStatus::Dropping => TableCell::toned("dropping", Tone::Faint),
         IndexStatus::Unknown => TableCell::toned("unknown", Tone::Faint),
     }

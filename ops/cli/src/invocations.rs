@@ -210,9 +210,6 @@ fn list(
     let is_partial = std::cell::Cell::new(false);
     let fetch = || {
         let found = context.admin.get::<Invocations>(path)?;
-        if only_count && found.matches.is_none() {
-            return Err(CliError::Local("the node cannot count invocations; upgrade it".into()));
-        }
         // A missing node takes only its recent calls with it.
         is_partial.set(found.matches.iter().flat_map(|matches| &matches.missing).any(|name| name.starts_with('p')));
         Ok(found)

@@ -255,7 +255,7 @@ fn edit_in_editor(context: &CliContext, name: &str, if_version: Option<String>) 
     if set.is_empty() && gone.is_empty() {
         return context.output.result(&schedule, |_| format!("{name} is unchanged\n"));
     }
-    let version = if_version.or_else(|| schedule.version.clone());
+    let version = Some(if_version.unwrap_or_else(|| schedule.version.clone()));
     let sent =
         changed(&before, &edited.document).and_then(|body| change(context, name, &ScheduleBody { version, ..body }));
     sent.inspect_err(|_| context.output.note(&edited.keep()))

@@ -5,7 +5,7 @@ mod handlers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use abide_api::{Now, ProblemKind, ProblemRow, Rollout, Severity, Status, Trouble, TroubleKind, Version, span};
+use abide_api::{Now, ProblemKind, ProblemRow, Rollout, Severity, Status, Version, span};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use ureq::http::Method;
@@ -17,18 +17,13 @@ use crate::invocations::tone;
 use crate::table;
 use crate::text::{Style, Tone, clean, count};
 
-/// The maximum number of troubles printed. The web UI and the lists show all.
-const TROUBLES_MAX: usize = 10;
+/// The maximum number of problems printed. The web UI and the lists show all.
+const PROBLEMS_MAX: usize = 10;
 
-/// Most invocations per status that are counted on a node without `/now`.
-const COUNTED_MAX: usize = 1000;
-
-/// A list of which only the length matters, so that the entries of any build can be read.
+/// The list of services, of which only the length matters.
 #[derive(Deserialize)]
-struct CountedPage {
-    #[serde(rename = "services", alias = "invocations")]
-    items: Vec<IgnoredAny>,
-    next: Option<IgnoredAny>,
+struct ServiceList {
+    services: Vec<IgnoredAny>,
 }
 
 /// The status of a node. An unhealthy node reports only some fields.
@@ -64,16 +59,14 @@ pub(crate) fn run(context: &CliContext) -> Result<(), CliError> {
         now: None,
     };
     if health.is_ok() {
-        report.services = match context.admin.get::<CountedPage>(&Path::of(["services"])) {
+        report.services = match context.admin.get::<ServiceList>(&Path::of(["services"])) {
             // A node without a quorum accepts tokens only for health reports.
             Err(CliError::Answered { status: 503, .. }) => None,
-            services => Some(services?.items.len()),
+            services => Some(services?.services.len()),
         };
-        match context.admin.get::<Now>(&Path::of(["now"])) {
-            Ok(now) => (report.invocations, report.now) = (Some(now.counts()), Some(now)),
-            Err(CliError::Answered { status: 404, .. }) => report.invocations = Some(count_by_listing(context)?),
-            Err(error) => return Err(error),
-        }
+        let now = context.admin.get::<Now>(&Path::of(["now"]))?;
+        report.invocations = Some(now.counts());
+        report.now = Some(now);
     }
     let not_ready = report.now.as_ref().and_then(|now| now.not_ready.clone());
     report.healthy &= not_ready.is_none();
@@ -87,22 +80,6 @@ pub(crate) fn run(context: &CliContext) -> Result<(), CliError> {
         }
         None => health.map(drop),
     }
-}
-
-/// Counts the unfinished invocations of an older node, which has no `/now`.
-fn count_by_listing(context: &CliContext) -> Result<BTreeMap<Status, u64>, CliError> {
-    let mut counts = BTreeMap::new();
-    for status in Status::ALL.into_iter().filter(|status| *status != Status::Completed) {
-        let path = Path::of(["invocations"]).with("filter", Some(format!("status={status}")));
-        let page = context.admin.get::<CountedPage>(&path.with("limit", Some(COUNTED_MAX)))?;
-        if !page.items.is_empty() {
-            counts.insert(status, page.items.len() as u64);
-        }
-        if page.next.is_some() {
-            context.output.note(&format!("this node runs an older build: more invocations may be {status} than shown"));
-        }
-    }
-    Ok(counts)
 }
 
 fn render(report: &StatusReport, style: &Style) -> String {
@@ -129,7 +106,9 @@ fn render(report: &StatusReport, style: &Style) -> String {
     }
     match now {
         Some(now) if !now.problems.is_empty() => out.push_str(&problems(now, style)),
-        Some(now) if report.healthy => out.push_str(&troubles(now, style)),
+        Some(_) if report.healthy && is_complete => {
+            out.push_str(&format!("\n{}\n", style.paint(Tone::Good, "No problems right now.")));
+        }
         _ => {}
     }
     out
@@ -151,12 +130,12 @@ fn unfinished(counts: &BTreeMap<Status, u64>, is_complete: bool, style: &Style) 
 }
 
 fn problems(now: &Now, style: &Style) -> String {
-    let rows: String = now.problems.iter().take(TROUBLES_MAX).map(|row| render_problem(row, now, style)).collect();
-    let mut out = match now.problems.len().saturating_sub(TROUBLES_MAX) as u64 + now.problems_omitted {
+    let rows: String = now.problems.iter().take(PROBLEMS_MAX).map(|row| render_problem(row, now, style)).collect();
+    let mut out = match now.problems.len().saturating_sub(PROBLEMS_MAX) as u64 + now.problems_omitted {
         0 => format!("\n{rows}"),
         more => format!("\n{rows}{}", omitted(more)),
     };
-    let serious = now.problems.iter().take(TROUBLES_MAX).filter(|row| row.severity < Severity::Note);
+    let serious = now.problems.iter().take(PROBLEMS_MAX).filter(|row| row.severity < Severity::Note);
     let pages: BTreeSet<_> = serious.map(|row| row.kind.manual_page()).collect();
     for page in pages {
         out.push_str(&format!("{}\n", style.paint(Tone::Faint, &format!("Manual: {page}"))));
@@ -197,51 +176,6 @@ fn render_problem(row: &ProblemRow, now: &Now, style: &Style) -> String {
     if details.is_empty() { line } else { format!("{line}  {}\n", style.paint(Tone::Faint, &details)) }
 }
 
-/// Renders a response without `problems`: the node has none, or runs an older build.
-fn troubles(now: &Now, style: &Style) -> String {
-    let mut out = "\n".to_owned();
-    if !now.silent.is_empty() {
-        let silent = clean(&now.silent.join(", "));
-        let text = format!("Incomplete data: {silent} did not answer.");
-        out.push_str(&format!("{}\n", style.paint(Tone::Bad, &text)));
-    } else if now.troubles.is_empty() && now.mailboxes.is_empty() {
-        out.push_str(&format!("{}\n", style.paint(Tone::Good, "No problems right now.")));
-    }
-    for mailbox in &now.mailboxes {
-        let tone = if mailbox.is_full() { Tone::Bad } else { Tone::Warning };
-        out.push_str(&format!("{} {}\n", style.paint(tone, "!"), clean(&mailbox.sentence())));
-    }
-    for trouble in now.troubles.iter().take(TROUBLES_MAX) {
-        out.push_str(&render_trouble(trouble, now, style));
-    }
-    let more = now.troubles.len().saturating_sub(TROUBLES_MAX);
-    if more > 0 {
-        out.push_str(&omitted(more as u64));
-    }
-    out
-}
-
-/// Renders a trouble with its invocation id and a hint for finding similar invocations.
-fn render_trouble(trouble: &Trouble, now: &Now, style: &Style) -> String {
-    let (tone, holds) = match trouble.kind {
-        TroubleKind::Paused | TroubleKind::Version => (Tone::Bad, ""),
-        TroubleKind::Failing => (Tone::Warning, ""),
-        TroubleKind::Held => (Tone::Warning, "holds its key and "),
-    };
-    let sentence = format!("{} {holds}{}", clean(&trouble.target), style.why(&trouble.why));
-    let age = Duration::from_millis(now.at.0.0.saturating_sub(trouble.since.0.0));
-    let mut which = format!("{}, for {}", clean(&trouble.invocation_id), span(age));
-    if trouble.waiting > 0 {
-        let wait = if trouble.waiting == 1 { "waits" } else { "wait" };
-        which.push_str(&format!("; {} {wait} for its key", count(trouble.waiting, "other")));
-    }
-    if trouble.count > 1 {
-        let filter = clean(&trouble.filter).replace('\'', r"'\''");
-        which.push_str(&format!("; {} like it: abide inv list -f '{filter}'", count(trouble.count - 1, "other")));
-    }
-    format!("{} {sentence}\n  {}\n", style.paint(tone, "!"), style.paint(Tone::Faint, &which))
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::SystemTime;
@@ -251,23 +185,6 @@ mod tests {
     use super::*;
 
     const PLAIN: Style = Style { width: None, colors: false, absolute: false, now: SystemTime::UNIX_EPOCH };
-
-    fn trouble(kind: TroubleKind, count: u64, waiting: u64) -> Trouble {
-        let cause = match kind {
-            TroubleKind::Held => Cause::Signal { name: "go".into() },
-            _ => Cause::Operator { failures: 0, failure: None },
-        };
-        Trouble {
-            kind,
-            target: "Mail/send".into(),
-            invocation_id: "inv_1a".into(),
-            why: Why::new(vec![WhyLink { cause, ..WhyLink::default() }]),
-            count,
-            waiting,
-            filter: "status=paused error=\"it's\"".into(),
-            ..Trouble::default()
-        }
-    }
 
     fn shown(now: Now) -> String {
         let invocations = Some(now.counts());
@@ -283,26 +200,32 @@ mod tests {
     fn status_shows_counts_and_problems() {
         let handler =
             |counts: &[(Status, u64)]| HandlerNow { counts: counts.iter().copied().collect(), ..HandlerNow::default() };
+        let link = WhyLink {
+            invocation_id: "inv_1a".into(),
+            cause: Cause::Signal { name: "go".into() },
+            ..WhyLink::default()
+        };
+        let held = ProblemRow {
+            kind: ProblemKind::Held,
+            severity: Severity::Note,
+            name: "Mail/send".into(),
+            why: Some(Why::new(vec![link])),
+            count: 1,
+            waiting: 2,
+            since: Some(Time(abide_api::Millis(0))),
+            ..ProblemRow::default()
+        };
         let now = Now {
             at: Time(abide_api::Millis(90_000)),
             handlers: vec![handler(&[(Status::Running, 200), (Status::Paused, 3)]), handler(&[(Status::Running, 1)])],
-            troubles: vec![trouble(TroubleKind::Paused, 3, 0), trouble(TroubleKind::Held, 1, 1)],
-            silent: vec!["p1".into()],
-            mailboxes: vec![abide_api::CrowdedMailbox { service: "A".into(), key: "k".into(), queued: 6, limit: 10 }],
+            problems: vec![held],
             ..Now::default()
         };
-        assert_eq!(
-            shown(now),
-            "x is healthy\n  version      0.1.0\n  ingress      http://127.0.0.1:8080/\n  services     3\n  \
-             invocations  201 running, 3 paused\n\
-             \n\
-             Incomplete data: p1 did not answer.\n\
-             ! The mailbox of A/k is filling up: 6 of 10 invocations.\n\
-             ! Mail/send is paused until an operator resumes it\n  \
-               inv_1a, for 1m 30s; 2 others like it: abide inv list -f 'status=paused error=\"it'\\''s\"'\n\
-             ! Mail/send holds its key and waits for signal `go`\n  \
-               inv_1a, for 1m 30s; 1 other waits for its key\n"
-        );
+        let text = shown(now);
+        let facts = "x is healthy\n  version      0.1.0\n  ingress      http://127.0.0.1:8080/\n  services     3\n  \
+                     invocations  201 running, 3 paused\n\n";
+        let problem = " Mail/send holds its key and waits for signal `go`\n  inv_1a; 2 calls waiting; for 1m 30s\n";
+        assert!(text.starts_with(facts) && text.ends_with(problem), "{text}");
     }
 
     #[test]
@@ -332,9 +255,9 @@ mod tests {
     #[test]
     fn status_limits_the_number_of_problems() {
         assert!(shown(Now::default()).ends_with("  invocations  none unfinished\n\nNo problems right now.\n"));
-        let many = Now { troubles: vec![trouble(TroubleKind::Paused, 1, 0); 12], ..Now::default() };
-        let text = shown(many);
-        assert!(text.ends_with("\n… and 2 more: see `abide status --json` or the web UI\n"), "{text}");
-        assert_eq!(text.matches("\n! ").count(), 10, "{text}");
+        let row = ProblemRow { kind: ProblemKind::DeadLetters, name: "Mail".into(), ..ProblemRow::default() };
+        let text = shown(Now { problems: vec![row; 12], ..Now::default() });
+        assert!(text.contains("\n… and 2 more: see `abide status --json` or the web UI\n"), "{text}");
+        assert_eq!(text.matches(" Mail: ").count(), 10, "{text}");
     }
 }

@@ -85,9 +85,7 @@ export class Index {
    * @param {unknown} document
    */
   #checkFields(document) {
-    const { fields, ...answer } = /** @type {{ fields?: string }} */ (document);
-    // Older nodes name no fields.
-    if (fields === undefined) return answer;
+    const { fields, ...answer } = /** @type {{ fields: string }} */ (document);
     const name = this.address.join("/");
     const expected = this.#fields ?? this.#parts.indexFields.get(name) ?? fields;
     if (fields !== expected) {

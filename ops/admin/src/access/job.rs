@@ -25,7 +25,7 @@ impl JobAudit for JobRecorder {
             self.0.flush_audit().await;
             let status = job.await;
             watch.has_finished = status.is_success();
-            self.0.record_part(&event(status.as_u16()), request);
+            self.0.record_part(&event(status.as_u16()), Some(request));
             self.0.flush_audit().await;
         })
     }

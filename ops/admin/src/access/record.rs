@@ -73,7 +73,7 @@ impl<'a> RequestRecord<'a> {
             self.detail = rule.route.and_then(|route| subject(route.audited_fields, body));
             let by = self.identity.as_ref().map(|identity| identity.name.as_str());
             tracing::info!(method = %self.method, path = self.path, by, "an order begins");
-            self.request = self.event(&self.target()).and_then(|event| self.access.record_early(&event));
+            self.request = self.event(&self.target()).map(|event| self.access.record_early(&event));
             if self.request.is_some() && !self.access.try_flush_audit().await {
                 tracing::warn!(method = %self.method, path = self.path, by, "an order begins before its audit entry is stored");
             }

@@ -25,7 +25,7 @@ const LOG_LAG_MAX: Duration = Duration::from_secs(30);
 /// Time after which a continuous backup should have its first cut.
 const FIRST_CUT_MAX: Duration = Duration::from_mins(5);
 
-/// Returns the reports of the live nodes. Older builds send none.
+/// Returns the reports of the live nodes.
 fn reports(view: &ClusterView) -> impl Iterator<Item = (NodeId, &BackupStatus)> {
     let alive = view.reports.iter().filter(|(node, _)| view.is_alive(**node));
     alive.filter_map(|(node, reported)| Some((*node, reported.status.backup.as_ref()?)))

@@ -67,7 +67,7 @@ impl ClusterControl for NodeControl {
         if node == self.cluster().node() {
             self.health.leave().await;
         } else if let Err(error) = self.engine.request_leave(node, LEAVE_TIME_MAX).await {
-            // The node has stopped meanwhile, or it has an older build. Neither may prevent its removal.
+            // The node may have stopped meanwhile, which must not prevent its removal.
             tracing::debug!(%node, %error, "the node has not confirmed that its requests have ended");
         }
     }

@@ -3,7 +3,6 @@
 use abide_api::{Quota, QuotaBody, Quotas};
 use abide_engine::config::ByteSize;
 use abide_model::command::{MetaAction, SetSetting};
-use abide_model::level;
 use abide_model::limits::NAME_BYTES_MAX;
 use abide_model::quota::{QuotaLimits, QuotaSubject};
 use axum::Router;
@@ -35,9 +34,6 @@ async fn one<H: ClusterControl>(State(control): State<H>, path: QuotaPath) -> Re
 async fn set<H: ClusterControl>(State(control): State<H>, path: QuotaPath, body: Body) -> Result<Response, AdminError> {
     let subject = subject(&control, &path)?;
     let limits = limits(orders::body(body).await?)?;
-    if !control.cluster().level().has(level::NAMED_QUOTAS) {
-        return Err(AdminError::conflict("quotas can be set once all nodes are upgraded"));
-    }
     store(&control, subject, Some(limits.encode())).await?;
     // This node may lag behind the commit, so only the usage comes from its view.
     let usage = control.cluster().quotas().get(subject).unwrap_or_default();

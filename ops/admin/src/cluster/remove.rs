@@ -13,7 +13,6 @@
 use std::time::Duration;
 
 use abide_engine::health::Phase;
-use abide_engine::membership;
 use abide_model::command::{MetaAction, PlaceReplicas};
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::{NodeState, PlacementRow};
@@ -120,8 +119,7 @@ async fn settled_view<H: ClusterControl>(control: &H, node: NodeId) -> ClusterVi
     }
 }
 
-/// Moves a dead node's replicas to other nodes, and removes it once it is empty. Below feature level 13, the client
-/// must repeat the request until then.
+/// Moves a dead node's replicas to other nodes, and removes it once it is empty.
 async fn replace<H: ClusterControl>(State(control): State<H>, Path(id): Path<String>) -> Result<Response, AdminError> {
     let node = orders::node(&id)?;
     let view = ClusterView::of(control.cluster());
@@ -140,7 +138,7 @@ async fn replace<H: ClusterControl>(State(control): State<H>, Path(id): Path<Str
             let shows = |wanted: &abide_placement::Wanted| {
                 wanted.nodes.get(&node).is_some_and(|row| row.state() != NodeState::Active)
             };
-            orders::apply(&control, membership::replace::first_action(&view.wanted, node), shows).await?;
+            orders::apply(&control, MetaAction::ReplaceNode(node.0), shows).await?;
         }
     }
     let view = ClusterView::of(control.cluster());

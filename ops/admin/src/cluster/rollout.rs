@@ -132,10 +132,8 @@ fn fingerprint(view: &ClusterView, node: NodeId) -> Option<u64> {
     Some(view.reports.get(&node)?.status.handlers_build).filter(|build| *build != 0)
 }
 
-/// Older builds report no fingerprint, even if they have handlers.
 fn lacks_handlers(view: &ClusterView, node: NodeId) -> bool {
-    let Some(report) = view.reports.get(&node) else { return false };
-    report.status.handlers_build == 0 && report.status.features >= u32::from(level::ACTIVE_BUILDS)
+    view.reports.get(&node).is_some_and(|report| report.status.handlers_build == 0)
 }
 
 /// Returns the time since a member restarted or joined.
@@ -146,8 +144,6 @@ fn age(view: &ClusterView, node: NodeId) -> Duration {
     let silent = view.silent(node).unwrap_or_default();
     match report.status.since_restart_ms {
         Some(ms) => Duration::from_millis(ms).saturating_add(silent),
-        // Builds of level 15 report only this flag.
-        None if report.status.has_just_restarted => silent,
         None => since_join,
     }
 }

@@ -63,6 +63,10 @@ impl ClusterControl for FakeNode {
                 };
                 row.state = order.state;
             }
+            MetaAction::ReplaceNode(node) => {
+                let row = wanted.nodes.get_mut(&NodeId(*node)).unwrap();
+                (row.state, row.replaced) = (NodeState::Draining.into(), true);
+            }
             MetaAction::Place(order) => {
                 let row = wanted.placements.get_mut(&PartitionId(order.partition)).unwrap();
                 assert_eq!(row.version, order.version);

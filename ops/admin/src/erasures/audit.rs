@@ -127,7 +127,7 @@ async fn redact(engine: &Engine, candidates: Vec<Candidate>) -> Result<(), Engin
 
 async fn survey(engine: &Engine) -> Result<AuditSurvey, EngineError> {
     let mut survey = AuditSurvey::default();
-    if !engine.access().has_tables() {
+    if !engine.cluster().has_meta_tables() {
         return Ok(survey);
     }
     let stored_name = |service: &str| engine.registry().stored_name(service).to_owned();

@@ -75,7 +75,7 @@ pub(super) fn details(details: &ScheduleDetails, now: Millis) -> abide_api::Sche
     };
     abide_api::ScheduleDetails {
         schedule: summary(details, now),
-        version: Some(details.row.version.clone()),
+        version: details.row.version.clone(),
         input,
         headers: definition
             .headers

@@ -6,6 +6,7 @@ use abide_access::jwt::{JwtError, JwtVerifier, PendingLogin};
 use abide_access::{AuditEvent, SignInMethod};
 use abide_api::input::unquote;
 use abide_model::access::AuditClass;
+use abide_model::text::without_bom;
 use axum::Router;
 use axum::body::to_bytes;
 use axum::extract::{RawQuery, Request, State};
@@ -48,7 +49,7 @@ async fn with_token(State(sessions): Sessions, browser: Browser, request: Reques
     };
     let token = field(&form, "token");
     let next = next_page(&form);
-    let token = unquote(token.trim_start_matches('\u{feff}'));
+    let token = unquote(without_bom(&token));
     let token = token.strip_prefix("Bearer ").unwrap_or(token);
     start(&sessions, &browser, token, SignInMethod::Form, &next)
         .await

@@ -34,7 +34,7 @@ impl SecuredApi {
 
     async fn with(registry: abide_sdk::Registry) -> Self {
         let mut config = Config::default();
-        let auth = config.auth_mut();
+        let auth = &mut config.auth;
         auth.required = true;
         auth.jwt.issuer = "https://id.example".into();
         auth.jwt.audience = "abide".into();

@@ -29,11 +29,7 @@ impl Basket {
 }
 
 async fn founded() -> TestApi {
-    let api = TestApi::new(Headless::founded(Registry::builder().bind::<Basket>().build()).await);
-    while api.engine.cluster().wanted().cluster.features < u32::from(abide_model::level::HOLDS) {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    api
+    TestApi::new(Headless::founded(Registry::builder().bind::<Basket>().build()).await)
 }
 
 async fn post(api: &TestApi, path: &str, body: Value) -> Value {

@@ -1,6 +1,5 @@
 //! Indexes and previews in the API and in the web UI.
 
-use abide_model::level;
 use abide_sdk::Registry;
 use abide_sdk::prelude::*;
 
@@ -65,14 +64,6 @@ async fn declared_index_is_listed_and_queried_but_not_dropped() {
     ] {
         assert_eq!(api.send(method, &format!("/indexes/Locker/{path}"), "").await.0, status, "{path}");
     }
-}
-
-#[tokio::test]
-async fn index_below_its_feature_level_is_reported_as_waiting() {
-    let api = TestApi::new(Headless::founded_at(registry(), u32::from(level::INDEXES) - 1).await);
-    assert_eq!(api.get("/indexes").await["indexes"][0]["status"], "waiting");
-    let (status, refused) = api.send(Method::DELETE, "/indexes/Locker/by_owner", "").await;
-    assert_eq!((status, &refused["abide_code"]), (503, &json!("AB0481")));
 }
 
 #[tokio::test]

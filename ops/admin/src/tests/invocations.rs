@@ -96,7 +96,7 @@ async fn details_include_failures_cause_and_outcome() {
     let details = api.get(&format!("/invocations/{id}")).await;
     let expected = json!({
         "id": id.to_string(), "target": "Counter/k/stumble", "target_service_key": "k", "attempts_failed": 1,
-        "failures": details["retry_count"], "last_failure_error_code": 500, "waiting_for_result": 0,
+        "last_failure_error_code": 500, "waiting_for_result": 0,
     });
     assert_fields(&details, &expected);
     assert_fields(&details["why"]["links"][0], &json!({ "invocation_id": id.to_string(), "cause": "operator" }));

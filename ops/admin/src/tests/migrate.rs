@@ -45,11 +45,7 @@ fn readers() -> Value {
 }
 
 async fn founded() -> TestApi {
-    let api = TestApi::new(Headless::founded(Registry::builder().bind::<Offer>().build()).await);
-    while api.engine.cluster().wanted().cluster.features < u32::from(abide_model::level::STATE_READERS) {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    api
+    TestApi::new(Headless::founded(Registry::builder().bind::<Offer>().build()).await)
 }
 
 async fn store(api: &TestApi, key: &str, fields: Value) {

@@ -56,7 +56,7 @@ fn order_parameters_are_parsed() {
         ("resume", Order::Resume { deployment: Deployment::Keep }),
         ("resume?deployment=keep", Order::Resume { deployment: Deployment::Keep }),
         ("resume?deployment=latest", Order::Resume { deployment: Deployment::Latest }),
-        ("resume?deployment=dp_native", Order::Resume { deployment: Deployment::Latest }),
+        ("resume?deployment=dp_10000000000000000native", Order::Resume { deployment: Deployment::Latest }),
         ("resume?deployment=v%201", Order::Resume { deployment: Deployment::Version("v 1".into()) }),
         ("restart-as-new", Order::Restart { from: 0, deployment: Deployment::Latest }),
         ("restart-as-new?from=3&deployment=keep", Order::Restart { from: 3, deployment: Deployment::Keep }),

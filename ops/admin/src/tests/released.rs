@@ -1,4 +1,4 @@
-//! Compares this build with the OpenAPI document of the previous release. `tests/released/README.md` describes the file.
+//! Compares this build with the OpenAPI document of the previous release, which `tests/released/README.md` describes.
 
 mod compare;
 mod schema;

@@ -178,11 +178,8 @@ async fn large_object_returns_exactly_across_a_restart() {
 }
 
 #[tokio::test]
-async fn workflow_and_earlier_level_are_refused() {
+async fn restore_of_a_workflow_is_refused() {
     let restore = StateRestore { key: "ada".into(), version: "absent.1".into(), ..StateRestore::default() };
     let api = TestApi::default();
     assert_eq!(post(&api, "Signup/restore", &restore).await.0, 422);
-    let api = TestApi::new(Headless::founded_at(registry(), 13).await);
-    let (status, answer) = post(&api, "Member/restore", &restore).await;
-    assert!(status == 409 && answer["message"].as_str().unwrap().contains("upgrade"), "{answer}");
 }

@@ -2,7 +2,6 @@
 
 use abide_access::SignInMethod;
 use abide_model::access::{AccessAction, InstallToken, TokenRow, USER_SIGN_OUTS_MAX};
-use abide_model::codec;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
@@ -27,7 +26,7 @@ fn groups(count: usize) -> Vec<String> {
 
 fn config() -> Config {
     let mut config = Config::default();
-    let auth = config.auth_mut();
+    let auth = &mut config.auth;
     auth.required = true;
     auth.jwt.issuer = "test".into();
     auth.jwt.audience = "abide".into();
@@ -37,11 +36,7 @@ fn config() -> Config {
 }
 
 async fn cluster() -> TestApi {
-    cluster_at(codec::features()).await
-}
-
-async fn cluster_at(level: u32) -> TestApi {
-    let api = TestApi::with_config(Headless::founded_at(fixtures::registry(), level).await, &config());
+    let api = TestApi::with_config(Headless::founded(fixtures::registry()).await, &config());
     let row = TokenRow { hash: vec![1; 32], ..TokenRow::default() };
     let install = InstallToken { node: 1, row, session_key: vec![2; 32] };
     api.engine.access().order(AccessAction::Install(install)).await.unwrap();
@@ -118,26 +113,11 @@ async fn session_outlives_its_jwt_only_after_a_sign_in_through_the_provider() {
 }
 
 #[tokio::test]
-async fn session_below_level_13_ends_with_its_jwt_and_signs_out_on_one_node() {
-    let api = cluster_at(codec::LEVEL_12.into()).await;
-    let [first, second] = [(); 2].map(|()| AdminPort::new(&api, &config()));
-    let jwt = sign(&json!({}));
-    let identity = first.access.authenticate(Some(&jwt)).await.unwrap().unwrap();
-    let id = first.access.new_session_id(&identity);
-    let expired = first.access.jwt_session(id, &sign(&json!({"exp": 1})), &identity, SignInMethod::Provider).unwrap();
-    assert_eq!(first.access.resume(&expired).await.unwrap_err().status, 401);
-
-    let cookie = first.sign_in(&jwt).await;
-    assert_eq!(first.send("POST", "/ui/sign-out", &cookie, String::new()).await.status(), 303);
-    assert_eq!([first.status("/ui/audit", &cookie).await, second.status("/ui/audit", &cookie).await], [401, 200]);
-}
-
-#[tokio::test]
 async fn session_ends_when_the_mapping_of_roles_changes() {
     let api = cluster().await;
     let cookie = AdminPort::new(&api, &config()).sign_in(&sign(&json!({}))).await;
     let mut changed = config();
-    changed.auth_mut().jwt.roles = vec!["admin=view".to_owned()];
+    changed.auth.jwt.roles = vec!["admin=view".to_owned()];
     assert_eq!(AdminPort::new(&api, &changed).status("/ui", &cookie).await, 401);
 }
 
@@ -225,7 +205,7 @@ async fn sign_in_and_change_of_an_open_cluster_are_audited_before_their_response
     AdminPort::new(&closed, &config()).sign_in(&sign(&json!({}))).await;
     assert!(newest(&closed).await.contains("/ui/sign-in"));
 
-    let engine = Headless::founded_at(fixtures::registry(), codec::features()).await;
+    let engine = Headless::founded(fixtures::registry()).await;
     let open = TestApi::with_config(engine, &Config::default());
     AdminPort::new(&open, &Config::default()).send("DELETE", "/services/Desk/state/a", "", String::new()).await;
     assert!(newest(&open).await.contains("/services/Desk/state/a"));

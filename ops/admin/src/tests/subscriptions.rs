@@ -36,11 +36,7 @@ impl Brokers for FixedBrokers {
 }
 
 async fn founded() -> TestApi {
-    let api = TestApi::new(Headless::founded(Registry::builder().bind::<Meter>().build()).await);
-    while api.engine.cluster().wanted().cluster.features < u32::from(abide_model::level::SUBSCRIPTIONS) {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    api
+    TestApi::new(Headless::founded(Registry::builder().bind::<Meter>().build()).await)
 }
 
 async fn send(api: &TestApi, method: Method, path: &str, body: &Value, status: u16) -> Value {

@@ -97,7 +97,7 @@ impl LineReader {
         }
         self.lines_read = number;
         // Joined files have a mark before each part.
-        let text = text::decode(&bytes).map(|text| text.trim_start_matches('\u{feff}').trim().to_owned());
+        let text = text::decode(&bytes).map(|text| text::without_bom(&text).trim().to_owned());
         Ok(Some(InputLine { number, text }))
     }
 }

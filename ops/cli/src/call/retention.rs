@@ -22,7 +22,7 @@ pub(super) struct RetentionCache(HashMap<HandlerName, Option<u64>>);
 
 impl RetentionCache {
     /// Returns the retention of the item's handler in ms. It is `None` if the node refuses the question, as it does for
-    /// a handler that the item cannot call, and before feature level 14.
+    /// a handler that the item cannot call.
     ///
     /// # Errors
     /// The node did not respond, or asks for a retry.

@@ -178,10 +178,7 @@ fn replaced(details: &NodeDetails, style: &Style) -> String {
     if is_removed(&details.node) {
         return format!("{id} is removed\n");
     }
-    let how = format!(
-        "{}\nFrom feature level 13, the cluster removes the node once it is empty. --wait does so at any level.",
-        left(details)
-    );
+    let how = format!("{}\nThe cluster removes the node once it is empty.", left(details));
     format!("{id} is being replaced\n{}\n", style.paint(Tone::Faint, &how))
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use abide_api::{Backups, Cluster, ContinuousBackup, Node, NodeState, Partition, Problem, span};
+use abide_model::codec;
 use abide_model::hold::is_copy_id;
 
 use super::nodes;
@@ -17,7 +18,7 @@ const SETTINGS: [&str; 3] = ["replication_factor", "partition_builds", "log_leve
 pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String {
     let name = clean(cluster.cluster_id.as_deref().unwrap_or("unknown cluster"));
     let mut out = format!("{}\n", style.paint(Tone::Strong, &name));
-    let continuous = cluster.backups.as_ref().and_then(|backups| backups.continuous.as_ref());
+    let continuous = cluster.backups.continuous.as_ref();
     let value = |name: &str| cluster.settings.get(name)?.as_ref();
     let settings = SETTINGS.into_iter().filter_map(|name| Some(format!("{name} {}", value(name)?)));
     for (label, value) in [
@@ -30,7 +31,7 @@ pub(super) fn render(cluster: &Cluster, address: &str, style: &Style) -> String 
         ("programs", programs(&cluster.nodes)),
         ("features", format!("level {}", cluster.features)),
         ("rollback", rollback(cluster)),
-        ("backup", cluster.backups.as_ref().map(|backups| backup(backups, &name, style)).unwrap_or_default()),
+        ("backup", backup(&cluster.backups, &name, style)),
         ("restorable", continuous.map(restorable).unwrap_or_default()),
         ("settings", settings.collect::<Vec<_>>().join(", ")),
     ] {
@@ -75,8 +76,11 @@ fn grouped<'a>(nodes: &'a [Node], value: impl Fn(&'a Node) -> Option<&'a str>) -
 
 /// Says whether the nodes can return to an earlier version of Abide.
 fn rollback(cluster: &Cluster) -> String {
-    let level = cluster.features;
     let members = || cluster.nodes.iter().filter(|node| node.state != Some(NodeState::Removed));
+    // A node of this release writes at least the floor, even while the level of an old cluster has not risen yet.
+    let floor = u32::from(codec::FLOOR);
+    let is_floor_written = members().any(|node| node.features > Some(floor));
+    let level = if is_floor_written { cluster.features.max(floor) } else { cluster.features };
     if members().all(|node| node.features.is_none_or(|features| features <= level)) {
         return format!("not possible to a version of Abide below level {level}");
     }

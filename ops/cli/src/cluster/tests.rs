@@ -81,7 +81,7 @@ fn status_shows_nodes_and_problems() {
         ],
         partitions: vec![led("p0", Some("n1")), led("p1", None), led("meta", Some("n1"))],
         problems: vec![problem(Severity::Bad, "n2 is\naway"), problem(Severity::Note, "p1 waits")],
-        backups: None,
+        backups: abide_api::Backups::default(),
         rollout: None,
     };
     let shown = |cluster: &Cluster| status::render(cluster, "http://127.0.0.1:9070", &style());
@@ -94,6 +94,7 @@ fn status_shows_nodes_and_problems() {
            builds      0.1.0\n  \
            features    level 1\n  \
            rollback    not possible to a version of Abide below level 1\n  \
+           backup      off: `snapshot.to` is not set\n  \
            settings    replication_factor 3\n\
          \n\
          NODE  STATE     ALIVE        LEADERS  REPLICAS  ZONE  PEER           BUILD  LEADS\n\
@@ -106,12 +107,10 @@ fn status_shows_nodes_and_problems() {
     );
     cluster.nodes[0].slow_disk_ms = Some(640);
     assert!(shown(&cluster).contains("\nn1    active    slow disk "));
-    cluster.backups = Some(abide_api::Backups::default());
-    assert!(shown(&cluster).contains("\n  backup      off: "));
-    cluster.backups = Some(abide_api::Backups::new(vec!["n1".into()], Some(abide_api::Time::default())));
+    cluster.backups = abide_api::Backups::new(vec!["n1".into()], Some(abide_api::Time::default()));
     assert!(shown(&cluster).contains("\n  backup      all partitions as of "));
     assert!(shown(&cluster).contains(", not encrypted\n"));
-    cluster.backups.as_mut().unwrap().encrypted = true;
+    cluster.backups.encrypted = true;
     assert!(shown(&cluster).contains(", encrypted\n"));
     for (node, release) in cluster.nodes.iter_mut().zip(["1.5", "1.4", "1.3"]) {
         node.release = Some(release.into());
@@ -122,6 +121,8 @@ fn status_shows_nodes_and_problems() {
     assert!(shown(&cluster).contains("\n  rollback    possible to level 1, until the last node is upgraded\n"));
     cluster.nodes[0].held_level = Some(1);
     assert!(shown(&cluster).contains(" possible to level 1, while `upgrade.hold_level` is set on n1\n"));
+    cluster.nodes[0].features = Some(abide_model::codec::features());
+    assert!(shown(&cluster).contains(&format!(" possible to level {}, ", abide_model::codec::FLOOR)));
     cluster.problems.clear();
     assert!(shown(&cluster).ends_with("No problems right now.\n"));
     let narrow = Style { width: Some(60), ..style() };

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use abide_api::{Cluster, Node, NodeState};
-use abide_model::level;
 use abide_model::setting::{ONE_BUILD, PARTITION_BUILDS};
 use clap::Args;
 use serde::Serialize;
@@ -157,7 +156,7 @@ fn has_left(node: &Node) -> bool {
     node.state == Some(NodeState::Removed) || (node.state == Some(NodeState::Draining) && node.empty && !node.alive)
 }
 
-/// Returns whether a node runs no program, as with `abide serve`. Older builds report no fingerprint in any case.
+/// Returns whether a node runs no program, as with `abide serve`.
 fn lacks_handlers(node: &Node) -> bool {
-    node.alive && node.fingerprint.is_none() && node.features >= Some(u32::from(level::ACTIVE_BUILDS))
+    node.alive && node.fingerprint.is_none()
 }

@@ -1,9 +1,9 @@
 //! Redrives or drops each dead letter that a service had when the command started.
 
-use abide_api::{LetterPlace, Letters, Redriven, RedrivenLetter, RefusedLetter};
+use abide_api::Redriven;
 use ureq::http::Method;
 
-use super::{Address, Operation, is_of_handler, place};
+use super::{Operation, place};
 use crate::api::Path;
 use crate::context::CliContext;
 use crate::error::CliError;
@@ -29,15 +29,9 @@ impl BulkRun<'_> {
         output.confirm(&self.question())?;
 
         let mut total = Redriven { next: after, ..Redriven::default() };
-        let outcome = match self.by_pages(&mut total) {
-            // Nodes before 0.1.16 lack the route. They refuse an unknown route with 403 unless the role is `admin`.
-            Err(CliError::Answered { status: 403 | 404, .. }) if total.next.is_none() => self.one_by_one(&mut total),
-            outcome => outcome,
-        };
+        let outcome = self.by_pages(&mut total);
         if let Some(next) = &total.next {
             output.note(&format!("More dead letters may remain. To continue, add --after {}", clean(next)));
-        } else if total.more {
-            output.note("More dead letters remain.");
         }
         outcome?;
 
@@ -75,46 +69,6 @@ impl BulkRun<'_> {
             self.add(total, page);
             if total.next.is_none() || total.matched >= self.limit {
                 return Ok(());
-            }
-        }
-    }
-
-    /// Lists all letters before it changes the first, so that it never meets one that its own redrive has caused.
-    fn one_by_one(&self, total: &mut Redriven) -> Result<(), CliError> {
-        let places = self.list()?;
-        let selected = &places[..places.len().min(self.limit)];
-        for chunk in selected.chunks(PAGE_LETTERS_MAX) {
-            let more = total.matched + chunk.len() < places.len();
-            let mut page = Redriven { matched: chunk.len(), more, ..Redriven::default() };
-            for place in chunk.iter().cloned() {
-                match self.operation.apply(self.context, &Address::from(&place)) {
-                    Ok(new_invocation_id) => page.succeeded.push(RedrivenLetter { place, new_invocation_id }),
-                    // A refused token would fail for every letter.
-                    Err(CliError::Answered { status, message, code }) if !matches!(status, 401 | 403) => {
-                        page.failed.push(RefusedLetter { place, error: message, abide_code: code.unwrap_or_default() });
-                    }
-                    Err(error) => return Err(error),
-                }
-            }
-            self.add(total, page);
-        }
-        Ok(())
-    }
-
-    fn list(&self) -> Result<Vec<LetterPlace>, CliError> {
-        let mut places = Vec::new();
-        let mut after = None;
-        loop {
-            let path = Path::of(["deadletters"])
-                .with("service", Some(self.service))
-                .with("limit", Some(PAGE_LETTERS_MAX))
-                .with("after", after);
-            let page = self.context.admin.get::<Letters>(&path)?.read();
-            let selected = page.deadletters.into_iter().filter(|letter| is_of_handler(letter, self.handler));
-            places.extend(selected.map(|letter| letter.place));
-            after = page.next;
-            if after.is_none() || places.len() > self.limit {
-                return Ok(places);
             }
         }
     }

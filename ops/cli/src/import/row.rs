@@ -35,9 +35,8 @@ pub(super) struct HexBytes(pub(super) Bytes);
 impl<'de> Deserialize<'de> for HexBytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
-        let byte = |start| u8::from_str_radix(text.get(start..start + 2)?, 16).ok();
-        let bytes: Option<Vec<u8>> = (0..text.len()).step_by(2).map(byte).collect();
-        bytes.map(|bytes| Self(bytes.into())).ok_or_else(|| D::Error::custom("a binary value is not hexadecimal"))
+        let bytes = hex::decode(text).map_err(|_| D::Error::custom("a binary value is not hexadecimal"))?;
+        Ok(Self(bytes.into()))
     }
 }
 

@@ -327,7 +327,7 @@ mod tests {
                        inv_1a A/k/g is asleep and wakes up in 1m\n";
         assert!(text.contains(lines), "{text}");
         assert!(!why(vec![link("inv_1a", "A/k/g", sleep)]).contains("inv_1a"));
-        assert!(!render(&InvocationDetails::default(), &noon()).contains("why"), "older nodes send no reason");
+        assert!(!render(&InvocationDetails::default(), &noon()).contains("why"), "only a wait has a reason");
     }
 
     #[test]

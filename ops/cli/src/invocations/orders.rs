@@ -1,6 +1,6 @@
 //! Sends orders to invocations selected by id or by a filter.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use abide_api::{Batch, BatchDone, InvocationDetails, InvocationOrder, Invocations, Status, Succeeded};
 use clap::Args;
@@ -202,13 +202,7 @@ fn preview(
     };
     let mut dry = select(STEP)?;
     if !chosen.dry_run && chosen.taken(count_of(&dry)) > STEP {
-        match select(SELECTED_MAX) {
-            // Older nodes list only one batch in a dry run.
-            Err(CliError::Answered { status: 400, .. }) => {
-                dry.invocation_ids = Some(list_ids(context, order.verb, filter, chosen.taken(count_of(&dry)))?);
-            }
-            all => dry = all?,
-        }
+        dry = select(SELECTED_MAX)?;
     }
     if !context.output.is_json() {
         let matched = count_of(&dry);
@@ -242,21 +236,6 @@ fn sample_table(sample: &Invocations, matched: usize, style: &Style) -> String {
     let left = matched.saturating_sub(rows.len());
     let end = if left > 0 { format!("… and {left} more\n") } else { String::new() };
     table::render(list::COLUMNS, rows, &style) + &end
-}
-
-/// Collects up to `most` ids from the list of invocations, which is slower than a dry run.
-fn list_ids(context: &CliContext, verb: InvocationOrder, filter: &str, most: usize) -> Result<Vec<String>, CliError> {
-    let completed = verb.is_for_completed();
-    let mut ids = BTreeSet::new();
-    let mut all = super::matching(context, filter, Some(STEP));
-    while ids.len() < most
-        && let Some(found) = all.next().transpose()?
-    {
-        if (found.status == Status::Completed) == completed {
-            ids.insert(found.id);
-        }
-    }
-    Ok(ids.into_iter().collect())
 }
 
 fn send_in_batches(

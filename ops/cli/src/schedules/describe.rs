@@ -36,7 +36,7 @@ pub(super) fn render(details: &ScheduleDetails, style: &Style) -> String {
     line("so far", Some(format!("{runs}, {} failed, {} skipped", schedule.failed, schedule.skipped)));
     line("created", Some(style.time(schedule.created_at)));
     line("changed", Some(style.time(schedule.modified_at)));
-    line("version", details.version.as_deref().map(clean));
+    line("version", Some(clean(&details.version)));
     out
 }
 
@@ -87,6 +87,7 @@ mod tests {
             schedule,
             input: serde_json::from_value(json!({"short": true})).unwrap(),
             upcoming,
+            version: "7".into(),
             ..ScheduleDetails::default()
         }
     }
@@ -118,7 +119,8 @@ mod tests {
                queued runs       2\n  \
                so far            7 runs, 1 failed, 0 skipped\n  \
                created           30d ago\n  \
-               changed           29d ago\n"
+               changed           29d ago\n  \
+               version           7\n"
         );
     }
 

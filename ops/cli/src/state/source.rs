@@ -132,7 +132,7 @@ pub(super) fn wait_for_upload(context: &CliContext) -> Result<Option<UploadRepor
     let mut wanted = None;
     while begun.elapsed() < UPLOAD_WAIT {
         let cluster = context.admin.get::<Cluster>(&Path::of(["cluster"]))?.read();
-        let Some(backup) = cluster.backups.and_then(|backups| backups.continuous) else { return Ok(None) };
+        let Some(backup) = cluster.backups.continuous else { return Ok(None) };
         if let Some(until) = backup.ranges.last().map(|range| range.until.0)
             && until >= *wanted.get_or_insert(until.plus(backup.lag_ms))
         {

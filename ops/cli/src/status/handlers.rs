@@ -23,9 +23,6 @@ const COLUMNS: &[TableColumn] = &[
     TableColumn::new("OLDEST").right().optional(1),
 ];
 
-/// The cell for a figure that an older node does not report.
-const UNKNOWN: &str = "?";
-
 /// The sums of a handler's slots.
 #[derive(Default)]
 struct ActivityTotals {
@@ -33,8 +30,6 @@ struct ActivityTotals {
     failed: u64,
     faults: u64,
     failed_attempts: u64,
-    /// Whether the node runs an older build, which reports no faults, failed attempts or backlog.
-    is_partial: bool,
 }
 
 impl ActivityTotals {
@@ -46,7 +41,6 @@ impl ActivityTotals {
             failed: sum(&activity.failed),
             faults: sum(&activity.faults),
             failed_attempts: sum(&activity.failed_attempts),
-            is_partial: activity.faults.is_empty(),
         }
     }
 }
@@ -62,9 +56,8 @@ pub(super) fn render(now: &Now, style: &Style) -> String {
     // A busy healthy handler must not displace one in trouble.
     handlers.sort_by_key(|handler| {
         let totals = ActivityTotals::of(handler);
-        let errors = if totals.is_partial { totals.failed } else { totals.faults };
         let backlog = handler.backlog.map_or(0, |backlog| backlog.total());
-        Reverse((errors + handler.failing, backlog, totals.ended))
+        Reverse((totals.faults + handler.failing, backlog, totals.ended))
     });
     let omitted = handlers.len().saturating_sub(HANDLERS_MAX);
     handlers.truncate(HANDLERS_MAX);
@@ -77,10 +70,6 @@ pub(super) fn render(now: &Now, style: &Style) -> String {
     out += &table::render(COLUMNS, handlers.iter().map(|handler| row(handler, now, window)), style);
     if omitted > 0 {
         out += &super::omitted(omitted as u64);
-    }
-    if handlers.iter().any(|handler| ActivityTotals::of(handler).is_partial) {
-        let note = "An older build counts refusals as errors, and reports no failed attempts or backlog.";
-        out += &format!("{}\n", style.paint(Tone::Faint, note));
     }
     out
 }
@@ -101,15 +90,8 @@ fn row(handler: &HandlerNow, now: &Now, window: Duration) -> Vec<TableCell> {
     let totals = ActivityTotals::of(handler);
     let activity = handler.activity.as_ref();
     let seconds = window.as_secs_f64().max(1.0);
-    let if_any = |count: u64| {
-        if totals.is_partial { UNKNOWN.into() } else { TableCell::number((count > 0).then_some(count)) }
-    };
-
-    let backlog = match handler.backlog {
-        Some(backlog) => backlog.breakdown().into(),
-        None if totals.is_partial => UNKNOWN.into(),
-        None => "0".into(),
-    };
+    let if_any = |count: u64| TableCell::number((count > 0).then_some(count));
+    let backlog = handler.backlog.map_or_else(|| "0".to_owned(), |backlog| backlog.breakdown());
     let oldest = handler.backlog.map(|it| span(Duration::from_millis(now.at.0.0.saturating_sub(it.since.0.0))));
 
     vec![
@@ -120,7 +102,7 @@ fn row(handler: &HandlerNow, now: &Now, window: Duration) -> Vec<TableCell> {
         if_any(totals.failed_attempts),
         activity.and_then(|activity| activity.answered_p50_ms).map(duration).into(),
         activity.and_then(|activity| activity.answered_p99_ms).map(duration).into(),
-        backlog,
+        backlog.into(),
         oldest.into(),
     ]
 }
@@ -129,8 +111,6 @@ fn row(handler: &HandlerNow, now: &Now, window: Duration) -> Vec<TableCell> {
 fn errors(totals: &ActivityTotals, failing: u64) -> TableCell {
     if failing > 0 {
         TableCell::toned(format!("{} + {failing} failing", totals.faults), Tone::Bad)
-    } else if totals.is_partial && totals.failed > 0 {
-        TableCell::toned(format!("up to {}", totals.failed), Tone::Warning)
     } else if totals.faults > 0 {
         TableCell::toned(totals.faults.to_string(), Tone::Bad)
     } else {
@@ -210,17 +190,6 @@ mod tests {
         let rows: Vec<_> = text.lines().skip(3).collect();
         assert!(rows[0].starts_with("Shop/pay") && rows[0].contains(" 2 + 87 failing "), "{text}");
         assert!(rows[1].starts_with("Shop/ship") && rows[1].contains(" 0 + 4 failing "), "{text}");
-    }
-
-    #[test]
-    fn failures_of_an_older_node_are_not_shown_as_zero_errors() {
-        let older = r#"{"service": "Shop", "handler": "pay", "counts": {},
-                        "activity": {"slot_ms": 60000, "ended": [60], "failed": [7]}}"#;
-        let text = shown(vec![serde_json::from_str(older).unwrap()]);
-
-        let row: Vec<_> = text.lines().nth(3).unwrap().split_whitespace().collect();
-        assert_eq!(row.join(" "), "Shop/pay 1.00/s up to 7 ? ? ?", "{text}");
-        assert!(text.contains("An older build counts refusals as errors"), "{text}");
     }
 
     #[test]

@@ -13,8 +13,8 @@ const NODE: &str = r#"{"id":"n1","state":"active","alive":true,"stopping":false,
 const PARTITION: &str = r#"{"id":"p0","leader":"n1","members":{"voters":["n1"],"learners":[],"outgoing":[]},"wanted":["n1"],
     "replicas":[{"node":"n1","replica":"n1","leads":true,"alive":true,"lag":0,"applied":9,"snapshot_in_progress":false}],
     "size":{},"colour":"red"}"#;
-const ALL: &str =
-    r#"{"cluster_id":"cl_1","asked":"n1","features":1,"settings":{},"nodes":[],"partitions":[],"problems":[]}"#;
+const ALL: &str = r#"{"cluster_id":"cl_1","asked":"n1","features":1,"settings":{},"nodes":[],"partitions":[],"problems":[],
+    "backups":{"saving_nodes":[],"encrypted":false}}"#;
 
 #[test]
 fn cluster_views_print_tables_and_json() {

@@ -6,8 +6,8 @@ use crate::fake::{CommandOutput, FakeServer};
 
 const SCHEDULE: &str = r#"{"name":"nightly","id":"sched_1a","status":"waiting","spec":"0 3 * * *","cron":"0 3 * * *","zone":"UTC",
     "service":"Report","handler":"make","input":1,"headers":{},"catch_up":"skip","overlap":"allow","runs":0,"failed":0,
-    "skipped":0,"active":0,"created_at":"2026-05-01T12:00:00Z","modified_at":"2026-05-01T12:00:00Z","upcoming":[],
-    "active_runs":[]}"#;
+    "skipped":0,"active":0,"created_at":"2026-05-01T12:00:00Z","modified_at":"2026-05-01T12:00:00Z","version":"e1.7",
+    "upcoming":[],"active_runs":[]}"#;
 
 #[test]
 fn schedule_commands_send_the_expected_requests() {
@@ -77,7 +77,7 @@ fn schedule_edit_in_editor_sends_only_changes() {
     let fake = FakeServer::start(&[("", 200, SCHEDULE)]);
     let ran = CommandOutput::of(fake.command(&["schedules", "edit", "nightly"]).env("EDITOR", "sed -i s/3/4/"));
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(fake.requests().pop().unwrap().body, json!({"cron": "0 4 * * *"}));
+    assert_eq!(fake.requests().pop().unwrap().body, json!({"cron": "0 4 * * *", "version": "e1.7"}));
     let ran = CommandOutput::of(fake.command(&["schedules", "edit", "nightly"]).env("EDITOR", "true"));
     assert_eq!((ran.code, ran.out.as_str()), (0, "nightly is unchanged\n"));
 }
@@ -170,11 +170,9 @@ fn failed_state_edit_keeps_the_file() {
 fn dead_letters_are_sent_again_or_dropped() {
     let listed = r#"{"deadletters":[{"service":"Mail","partition":"p3","seq":12,"target":"Mail/send","attempt":3,"input_bytes":2,
         "failure":{"code":500,"message":"no"},"created_at":"2026-05-01T12:00:00Z","failed_at":"2026-05-01T12:00:00Z"}]}"#;
-    let redriven = r#"{"matched":2,"succeeded":[{"service":"Mail","partition":"p3","seq":12},
-        {"service":"Mail","partition":"p3","seq":13}],"failed":[],"more":true}"#;
     let fake = FakeServer::start(&[
         ("GET /deadletters?", 200, listed),
-        ("POST /deadletters/Mail/redrive", 200, redriven),
+        ("POST /deadletters/redrive?", 200, &letter_page(None)),
         ("POST /deadletters/Mail/p3/12/redrive", 200, r#"{"new_invocation_id":"inv_1c"}"#),
         ("DELETE /deadletters/Mail/p3/12", 204, ""),
     ]);
@@ -191,10 +189,7 @@ fn dead_letters_are_sent_again_or_dropped() {
         [
             "GET /deadletters?service=Mail&limit=100",
             "POST /deadletters/Mail/p3/12/redrive",
-            // This node is older than the route, so the command sends each letter itself.
             "POST /deadletters/redrive?service=Mail&limit=1000",
-            "GET /deadletters?service=Mail&limit=1000",
-            "POST /deadletters/Mail/p3/12/redrive",
             "DELETE /deadletters/Mail/p3/12",
             "DELETE /deadletters/Mail/p3/13",
         ]
@@ -232,35 +227,25 @@ fn bulk_operation_on_letters_that_stops_early_names_its_cursor() {
 }
 
 #[test]
-fn letters_of_one_handler_on_an_older_node_are_selected_by_the_command() {
-    let page = |seq: u64, handler: &str, next: Option<&str>| {
-        let letter = json!({
-            "service": "Mail", "partition": "p3", "seq": seq, "target_handler_name": handler, "attempt": 1,
-            "input_bytes": 0, "created_at": "2026-05-01T12:00:00Z", "failed_at": "2026-05-01T12:00:00Z",
-        });
-        json!({"deadletters": [letter], "next": next}).to_string()
-    };
+fn list_of_one_handler_skips_empty_pages() {
+    let letter = json!({
+        "service": "Mail", "partition": "p3", "seq": 2, "target_handler_name": "send", "attempt": 1,
+        "input_bytes": 0, "created_at": "2026-05-01T12:00:00Z", "failed_at": "2026-05-01T12:00:00Z",
+    });
+    let last = json!({"deadletters": [letter]}).to_string();
     let fake = FakeServer::start(&[
-        ("POST /deadletters/drop", 403, ""),
-        ("GET /deadletters?service=Mail&limit=1000&after=c1", 200, &page(2, "send", None)),
-        ("GET /deadletters?service=Mail&handler=send&limit=100&after=c1", 200, &page(2, "send", None)),
-        ("GET /deadletters?", 200, &page(1, "bounce", Some("c1"))),
-        ("DELETE /deadletters/Mail/p3/2", 200, ""),
+        ("GET /deadletters?service=Mail&handler=send&limit=100&after=c1", 200, &last),
+        ("GET /deadletters?", 200, r#"{"deadletters":[],"next":"c1"}"#),
     ]);
-    let ran = fake.run(&["dl", "drop", "--service", "Mail", "--handler", "send", "-y"]);
-    assert_eq!((ran.code, ran.out.as_str()), (0, "1 deleted\n"), "{ran:?}");
-    assert_eq!(fake.lines()[3..], ["DELETE /deadletters/Mail/p3/2"]);
-
-    // The first page has only letters of another handler.
     let listed = fake.run(&["dl", "list", "--service", "Mail", "--handler", "send"]).out;
-    assert!(listed.contains("Mail/p3/2") && !listed.contains("Mail/p3/1"), "{listed}");
+    assert!(listed.contains("Mail/p3/2"), "{listed}");
 }
 
 #[test]
 fn large_numbers_survive_edits_and_output() {
     let value = r#"{"wei":123456789012345678901234567890,"note":"old"}"#;
     let state = STATE.replace(r#""alice""#, value);
-    let schedule = SCHEDULE.replace(r#""input":1"#, &format!(r#""version":"e1.7","input":{value}"#));
+    let schedule = SCHEDULE.replace(r#""input":1"#, &format!(r#""input":{value}"#));
     let fake = FakeServer::start(&[
         ("GET /services", 200, &state),
         ("PATCH /services", 200, EDITED),

@@ -185,9 +185,8 @@ fn watch_with_json_prints_one_line_per_refresh() {
 fn status_counts_unfinished_invocations() {
     let version = r#"{"version":"0.1.0","min_admin_api_version":2,"max_admin_api_version":4,
         "ingress_endpoint":"http://127.0.0.1:8080/","features":{}}"#;
-    let now = r#"{"at":"2026-05-01T12:00:00Z","handlers":[{"service":"A","handler":"h","counts":{"paused":2}}],"troubles":[
-        {"kind":"paused","target":"A/h","invocation_id":"inv_1a","count":2,"since":"2026-05-01T11:00:00Z","filter":"status=paused",
-         "why":{"text":"","links":[{"invocation_id":"inv_1a","target":"A/h","cause":"operator","failures":0}]}}]}"#;
+    let now = r#"{"at":"2026-05-01T12:00:00Z","handlers":[{"service":"A","handler":"h","counts":{"paused":2}}],"troubles":[],
+        "problems":[{"kind":"paused","severity":"note","name":"A/h","cause":"is paused","count":2,"since":"2026-05-01T11:00:00Z"}]}"#;
     let fake = FakeServer::start(&[
         ("GET /version", 200, version),
         ("GET /health", 200, ""),
@@ -196,10 +195,7 @@ fn status_counts_unfinished_invocations() {
     ]);
     let ran = fake.run(&["status"]);
     assert!(ran.code == 0 && ran.out.contains("healthy") && ran.out.contains("2 paused\n"), "{ran:?}");
-    assert!(
-        ran.out.contains("! A/h is paused until an operator resumes it\n  inv_1a, for 1h; 1 other like it"),
-        "{ran:?}"
-    );
+    assert!(ran.out.contains(" A/h: is paused\n  2 invocations; for 1h\n"), "{ran:?}");
     let document = fake.run(&["status", "--json"]).json();
     assert_eq!(document["invocations"], json!({"paused": 2}));
     assert_eq!(document["now"], serde_json::from_str::<Value>(now).unwrap());
@@ -211,20 +207,4 @@ fn status_counts_unfinished_invocations() {
     let ran = stopping.run(&["status"]);
     assert!(ran.code == 1 && ran.out.contains("not ready") && ran.err.contains("stopping"), "{ran:?}");
     assert_eq!(stopping.run(&["status", "--json"]).json()["error"]["status"], 503);
-}
-
-#[test]
-fn status_older_node_without_now_counts_by_listing() {
-    let version = r#"{"version":"0.1.0","min_admin_api_version":2,"max_admin_api_version":4,
-        "ingress_endpoint":"http://127.0.0.1:8080/","features":{}}"#;
-    let fake = FakeServer::start(&[
-        ("GET /version", 200, version),
-        ("GET /health", 200, ""),
-        ("GET /services", 200, r#"{"services":[{"name":"A"}]}"#),
-        ("GET /invocations?filter=status%3Dpaused", 200, r#"{"invocations":[{},{}],"next":"p3"}"#),
-        ("GET /invocations", 200, r#"{"invocations":[]}"#),
-    ]);
-    let ran = fake.run(&["status"]);
-    assert!(ran.code == 0 && ran.out.contains("invocations  2 paused\n"), "{ran:?}");
-    assert!(ran.err.contains("more invocations may be paused"), "{ran:?}");
 }

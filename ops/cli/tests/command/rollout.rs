@@ -11,12 +11,13 @@ fn cluster(releases: [&str; 2]) -> Value {
     let node = |id: &str, release: &str| {
         json!({
             "id": id, "state": "active", "alive": true, "stopping": false, "leaders": 0, "leads": [], "replicas": 1,
-            "empty": false, "release": release, "fingerprint": release, "features": 15,
+            "empty": false, "release": release, "fingerprint": release, "features": 16,
         })
     };
     let members = json!({ "voters": [], "learners": [], "outgoing": [] });
     json!({
-        "asked": "n1", "features": 15, "settings": { "partition_builds": "one" }, "problems": [],
+        "asked": "n1", "features": 16, "settings": { "partition_builds": "one" }, "problems": [],
+        "backups": { "saving_nodes": [], "encrypted": false },
         "nodes": [node("n1", releases[0]), node("n2", releases[1])],
         "partitions": [{ "id": "p0", "leader": "n1", "members": members, "replicas": [], "size": {} }],
     })

@@ -22,7 +22,7 @@ use super::path::IndexPath;
 use super::route::RoutedRequest;
 use super::{IngressState, query_token, watch};
 
-/// Sets [`IndexQuery::is_typed`]. It is a header because older nodes refuse an unknown parameter.
+/// Sets [`IndexQuery::is_typed`].
 const TYPED_HEADER: &str = "x-abide-typed";
 
 impl IngressState {

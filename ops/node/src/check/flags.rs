@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use abide_api::input;
+use abide_model::text::without_bom;
 
 pub(super) const USAGE: &str = "\
 Checks this build against the stored data and the unfinished work of a cluster. Runs no step and changes nothing.
@@ -101,7 +102,7 @@ impl CheckFlags {
 
 /// Removes the quotes and white space that come with a pasted token.
 fn bare_token(text: &str) -> Result<String, FlagError> {
-    let token = input::unquote(text.trim_start_matches('\u{feff}').trim());
+    let token = input::unquote(without_bom(text).trim());
     let token = token.strip_prefix("Bearer ").unwrap_or(token);
     let is_word = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
     is_word.then(|| token.to_owned()).ok_or(FlagError::Token)

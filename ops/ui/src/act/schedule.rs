@@ -54,7 +54,7 @@ fn editor(found: &ScheduleDetails, draft: &Draft) -> Markup {
     let schedule = &found.schedule;
     let (kind, when) = rule(schedule);
     html! {
-        (hidden("version", draft.version(found.version.as_deref().unwrap_or_default())))
+        (hidden("version", draft.version(&found.version)))
         @if draft.status() == StatusCode::CONFLICT {
             p { "The stored rule is now " code { (schedule.spec) } ". Saving again replaces it, and changes the input as follows." }
             (value::difference(found.input.get(), draft.get("value")))

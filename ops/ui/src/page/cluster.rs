@@ -33,7 +33,7 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
     cluster.nodes.retain(|node| node.state != Some(NodeState::Removed));
     let actions = html! {
         @if cluster.nodes.len() > 1 { (Action::new(visit, Subject::Leaders, "").submits("Balance leaders")) }
-        @if cluster.backups.as_ref().is_some_and(|backups| !backups.saving_nodes.is_empty()) {
+        @if !cluster.backups.saving_nodes.is_empty() {
             (Action::new(visit, Subject::Snapshot, "").submits("Create snapshot"))
         }
     };
@@ -42,7 +42,7 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
         div class="notices" { @for problem in &cluster.problems { (widget::notice(tone(problem.severity), text::sentence(&problem.text))) } }
         @if let Some(rollout) = &cluster.rollout { (widget::rollout::card(rollout)) }
         (widget::card("Nodes", "", widget::table(&NODE_COLUMNS, cluster.nodes.iter().map(|one| node(visit, &cluster, one)))))
-        @if let Some(continuous) = cluster.backups.as_ref().and_then(|backups| backups.continuous.as_ref()) { (restorable(continuous)) }
+        @if let Some(continuous) = &cluster.backups.continuous { (restorable(continuous)) }
         (widget::card("Partitions", "", widget::table(&PARTITION_COLUMNS, cluster.partitions.iter().map(|one| partition(visit, &cluster, one)))))
         (widget::command("abide cluster status"))
     };

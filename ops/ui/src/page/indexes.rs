@@ -70,7 +70,6 @@ pub(super) fn badge(status: IndexStatus) -> Markup {
         IndexStatus::Ready => widget::badge("good", "Ready"),
         IndexStatus::Building => widget::badge("busy", "Building"),
         IndexStatus::Missing => widget::badge("warn", "Missing"),
-        IndexStatus::Waiting => widget::badge("warn", "Waiting"),
         IndexStatus::Dropping => widget::badge("", "Dropping"),
         IndexStatus::Unknown => widget::badge("", "Unknown"),
     }

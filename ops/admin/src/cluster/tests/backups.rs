@@ -67,7 +67,7 @@ async fn backups_overdue_name_partitions_and_age_of_the_cut() {
 #[tokio::test(start_paused = true)]
 async fn backups_postponed_by_a_window_are_not_overdue() {
     let fake = saving(&[0], Some(hours_ago(2)));
-    fake.want(|wanted| wanted.cluster.features = abide_model::level::POSTPONED_CUTS.into());
+    fake.want(|wanted| wanted.cluster.features = abide_model::codec::FLOOR.into());
     let has_overdue = async |window_hours: u64| {
         for node in 1..=3 {
             fake.report(node, |status| status.backup.as_mut().unwrap().window_ms = window_hours * 3_600_000);

@@ -67,7 +67,7 @@ impl TestIngress {
     pub(super) async fn restricted(settings: IngressSettings, is_required: bool) -> Self {
         let log = Arc::default();
         let mut config = config::Config::default();
-        let auth = config.auth_mut();
+        let auth = &mut config.auth;
         auth.required = is_required;
         auth.masked_names = vec!["X-Gateway-Token".into(), "sig".into()];
         auth.jwt.issuer = "https://id.example".into();

@@ -120,7 +120,7 @@ impl Site {
 
     async fn restricted() -> Self {
         let mut config = config::Config::default();
-        let auth = config.auth_mut();
+        let auth = &mut config.auth;
         auth.required = true;
         auth.jwt.issuer = "https://id.example".into();
         auth.jwt.audience = "abide".into();

@@ -128,7 +128,7 @@ struct Desk {
 impl Desk {
     async fn open(is_required: bool) -> Self {
         let mut config = config::Config::default();
-        config.auth_mut().required = is_required;
+        config.auth.required = is_required;
         let registry = Registry::builder().bind::<Ticket>().bind::<Export>().bind::<Lobby>().bind::<Mirror>().build();
         let node = Headless::founded(registry).await;
         let client = Client::new(Arc::new(abide_engine::client::LocalTransport::new(node.engine.clone())));

@@ -65,7 +65,7 @@ async fn fallback_answers_reads_but_no_call_of_an_unknown_service() {
 async fn required_tokens_apply_to_the_ingress_only() {
     let log = Arc::default();
     let mut config = config::Config::default();
-    config.auth_mut().required = true;
+    config.auth.required = true;
     let node = Headless::founded(services::registry(Arc::clone(&log))).await;
     let ingress = TestIngress::serve(node, log, &config, settings().with_router(Some(router())), Duration::ZERO);
     assert_eq!(client::get(ingress.addr, "/sign-in").await.body, PAGE);

@@ -71,13 +71,9 @@ struct Wallets {
 
 impl Wallets {
     async fn open() -> Self {
-        Self::at_level(abide_model::codec::features()).await
-    }
-
-    async fn at_level(level: u32) -> Self {
         let mut config = config::Config::default();
-        config.auth_mut().required = true;
-        let node = Headless::founded_at(Registry::builder().bind::<Wallet>().build(), level).await;
+        config.auth.required = true;
+        let node = Headless::founded(Registry::builder().bind::<Wallet>().build()).await;
         let router = Router::new().route("/{*path}", axum::routing::any(|| async { "shadowed" }));
         let settings = settings().with_router(Some(router));
         let ingress = TestIngress::serve(node, Arc::default(), &config, settings, Duration::ZERO);
@@ -293,15 +289,4 @@ async fn taken_value_is_reported_with_its_field() {
         assert!(body["abide_code"] == "AB0528" && body["metadata"]["abide.field"] == "label", "{body}");
     }
     assert_eq!(wallets.coins().await, "[0,0]");
-}
-
-#[tokio::test]
-async fn transaction_below_its_feature_level_gets_503_with_the_cause() {
-    let wallets = Wallets::at_level(u32::from(abide_model::level::TRANSACTIONS) - 1).await;
-    for path in [RUN, "/abide.transaction/run/send"] {
-        let reply = wallets.post(path, &[], [add("a", 1), add("b", 2)]).await;
-        assert!(reply.status == 503 && reply.json()["abide_code"] == "AB0481", "{reply:?}");
-        assert!(reply.header("retry-after").is_some(), "{reply:?}");
-    }
-    assert_eq!(wallets.get("/Wallet/a/coins").await.body, "0");
 }

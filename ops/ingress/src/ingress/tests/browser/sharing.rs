@@ -1,28 +1,6 @@
 //! Watches whose requests have different headers.
 
-use abide_model::codec::LEVEL_12;
-
 use super::*;
-
-/// Has no `authorize`, so it serves clients below level 13.
-#[object]
-struct Tally {
-    total: u64,
-    #[serde(skip)]
-    reads: Arc<AtomicU32>,
-}
-
-#[handlers]
-impl Tally {
-    fn add(&mut self, _cx: &mut Turn, amount: u64) {
-        self.total += amount;
-    }
-
-    fn total(&self, _cx: &Read) -> u64 {
-        self.reads.fetch_add(1, Ordering::Relaxed);
-        self.total
-    }
-}
 
 /// Opens a watch for each language, each with a balancer's trace header of its own.
 async fn watch_behind_balancer(site: &Site, path: &str, languages: &[&str]) -> Vec<EventReader> {
@@ -49,34 +27,6 @@ async fn watches_with_unread_headers_share_one_evaluation() {
     assert_eq!(results(&mut watches).await, vec![json!(1); 20]);
     // The report of the change may arrive after an evaluation has started.
     assert!((1..=2).contains(&site.reads.load(Ordering::Relaxed)));
-}
-
-/// An older leader would not report the headers that the handler reads.
-#[tokio::test]
-async fn watches_below_level_13_share_only_with_equal_headers() {
-    let reads = Arc::new(AtomicU32::new(0));
-    let counted = Arc::clone(&reads);
-    let registry = Registry::builder().bind_prepared::<Tally>(move |tally| tally.reads = Arc::clone(&counted));
-    let node = Headless::founded_at(registry.build(), LEVEL_12.into()).await;
-    let config = config::Config::default();
-    let ingress = TestIngress::serve(node, Arc::default(), &config, settings(), Duration::from_secs(60));
-    let site = Site { ingress, reads, admin: String::new() };
-
-    let different = watch_behind_balancer(&site, "/Tally/a/total", &["de"; 10]).await;
-    let mut equal = Vec::new();
-    for _ in 0..10 {
-        let mut watch = site.watch("/Tally/b/total", &[("accept-language", "de")]).await;
-        watch.data().await;
-        equal.push(watch);
-    }
-    for (key, mut watches, is_shared) in [("b", equal, true), ("a", different, false)] {
-        site.reads.store(0, Ordering::Relaxed);
-        let reply = site.ingress.request_as("", &format!("POST /Tally/{key}/add"), "1").await;
-        assert_eq!(reply.status, 200, "{reply:?}");
-        assert_eq!(results(&mut watches).await, vec![json!(1); 10]);
-        let evaluations = site.reads.load(Ordering::Relaxed);
-        assert_eq!(evaluations < 10, is_shared, "{evaluations} evaluations of `{key}`");
-    }
 }
 
 #[tokio::test]

@@ -70,7 +70,7 @@ impl Site {
     /// Serves `Board`, which has no requirement, and a `Ware` with the price 3.
     async fn shop(settings: IngressSettings) -> Self {
         let mut config = config::Config::default();
-        config.auth_mut().required = true;
+        config.auth.required = true;
         let node = Headless::founded(Registry::builder().bind::<Ware>().bind::<Board>().build()).await;
         let ingress = TestIngress::serve(node, Arc::default(), &config, settings, Duration::from_secs(60));
         let admin = ingress.token("root", "admin", json!({})).await;
