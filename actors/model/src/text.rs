@@ -48,6 +48,12 @@ pub fn decode_pem(bytes: &[u8]) -> Result<String, EncodingError> {
     Ok(decode(bytes)?.replace('\u{feff}', ""))
 }
 
+/// Removes the byte-order marks at the start of text that was pasted or read from a file.
+#[must_use]
+pub fn without_bom(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}')
+}
+
 /// Removes surrounding white space and one pair of quotes.
 #[must_use]
 pub fn unquote(value: &str) -> &str {

@@ -69,7 +69,6 @@ type Check<'a> = &'a mut dyn FnMut(bool, &'static str, &str);
 /// ```
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Config {
     /// Folder for the node's databases. The node creates it if necessary.
     pub data: PathBuf,
@@ -121,9 +120,11 @@ pub struct Config {
     /// so the node warns at startup.
     #[serde(skip)]
     pub ignored: Vec<Fault>,
-    /// Whether a source set `partitions`, which may equal the default.
+    /// Whether a source set `partitions`, which may equal the default. Public only so that programs can write
+    /// `..Config::default()`.
+    #[doc(hidden)]
     #[serde(skip)]
-    partitions_given: bool,
+    pub partitions_given: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

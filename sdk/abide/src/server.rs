@@ -286,16 +286,16 @@ impl ServerBuilder {
             }
         };
         match logging::node_filter(&config.admin.log_filter, &self.crates) {
-            Ok(filter) => self.run(&config, &flags, Logging::init(filter, config.log().format)),
+            Ok(filter) => self.run(&config, &flags, Logging::init(filter, config.log.format)),
             Err(error) => {
-                Console(config.log().format).error(error);
+                Console(config.log.format).error(error);
                 ExitCode::from(EXIT_USAGE)
             }
         }
     }
 
     fn run(self, config: &Config, flags: &[OsString], mut logging: Logging) -> ExitCode {
-        let console = Console(config.log().format);
+        let console = Console(config.log.format);
         let mut supervisor = match quarantine_crashes(logging::flush).and_then(|()| Supervisor::listen(config)) {
             Ok(supervisor) => supervisor,
             Err(error) => {
@@ -401,7 +401,7 @@ impl Running {
         #[cfg(feature = "sql")]
         abide_tables::install();
         let projections = projections
-            .build(config.postgres(), registry)
+            .build(&config.postgres, registry)
             .map_err(|error| StartError::System { what: "the node", source: std::io::Error::other(error) })?;
         let mut node = Node::start(config, registry, router, crate::VERSION, release)?;
         if let Err(error) = node.project(projections, &config.data) {

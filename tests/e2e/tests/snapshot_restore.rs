@@ -587,7 +587,7 @@ async fn damaged_snapshot_running_node_finds_and_replaces_it() {
     let process = program.start();
     open_accounts(&process.ingress).await;
     Cli::new(ABIDE, &process).ok("cluster snapshots create");
-    until_cluster(&process, "a whole cut", |cluster| cluster.backups.as_ref().unwrap().consistent_at.is_some()).await;
+    until_cluster(&process, "a whole cut", |cluster| cluster.backups.consistent_at.is_some()).await;
     process.stop();
     let parts = objects(folder.path(), 0, "parts");
     parts.iter().for_each(|part| flip(part));

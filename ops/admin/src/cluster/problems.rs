@@ -77,7 +77,6 @@ pub(super) fn find(view: &ClusterView) -> Vec<Problem> {
     found.extend(essential_zones(view));
     found.extend(builds(view));
     found.extend(rollout::idle_nodes(view));
-    found.extend(rollout::mixed_builds(view));
     found.extend(access_rules(view));
     found.extend(super::backups::problems(view));
     found.extend(of_partitions(view));

@@ -7,8 +7,6 @@ use abide_api::{NodeBuild, Problem, Rollout, RolloutProgram, Severity};
 use abide_engine::clock;
 use abide_engine::cluster::Cluster;
 use abide_model::id::{NodeId, PartitionId};
-use abide_model::level;
-use abide_model::setting::PARTITION_BUILDS;
 use abide_model::table::NodeState;
 
 use super::text::short;
@@ -68,20 +66,6 @@ pub(super) fn idle_nodes(view: &ClusterView) -> Option<Problem> {
     let action = "finish the deploy with the same file on all nodes; if they must differ, run `abide cluster config set \
                   partition_builds mixed`";
     Some(Problem::new(Severity::Warning, idle, cause).with_action(action))
-}
-
-/// Recommends `partition_builds one` to a cluster that has never chosen a value.
-pub(super) fn mixed_builds(view: &ClusterView) -> Option<Problem> {
-    let can_choose = view.wanted.cluster.features >= u32::from(level::ACTIVE_BUILDS);
-    let has_chosen = view.wanted.settings.contains_key(PARTITION_BUILDS.name);
-    let nodes_with_handlers = members(view).filter(|node| fingerprint(view, *node).is_some()).count();
-    if !can_choose || has_chosen || nodes_with_handlers < 2 {
-        return None;
-    }
-
-    let cause = "`partition_builds` is `mixed`, so a deploy can return an object from new code to old code".to_owned();
-    let action = "run `abide cluster config set partition_builds one`, or set `mixed` to keep it and hide this note";
-    Some(Problem::new(Severity::Note, Vec::new(), cause).with_action(action))
 }
 
 fn members(view: &ClusterView) -> impl Iterator<Item = NodeId> {

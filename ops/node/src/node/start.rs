@@ -91,7 +91,7 @@ pub(super) fn start(
     if cfg!(panic = "abort") {
         tracing::warn!("this program was built with `panic = \"abort\"`, so every panic of a handler ends the process");
     }
-    let exporter = Exporter::configure(config.tracing()).map_err(std::io::Error::other).map_err(export_failed)?;
+    let exporter = Exporter::configure(&config.tracing).map_err(std::io::Error::other).map_err(export_failed)?;
     let files = FileBudget::claim(config.ingress.connections_max as usize);
     metrics::recorder();
     metrics::set_version(version, build.release);
@@ -132,7 +132,7 @@ fn identity(path: &Path) -> Result<Option<Arc<SigningIdentity>>, StartError> {
 
 #[cfg(feature = "lambda")]
 fn function_invoker(config: &Config, runtimes: &Runtimes) -> Option<Arc<dyn FunctionInvoker>> {
-    let lambda = config.lambda();
+    let lambda = &config.lambda;
     let settings =
         abide_lambda::LambdaSettings { roles: lambda.roles.clone(), external_id: lambda.external_id.clone() };
     Some(Arc::new(abide_lambda::LambdaInvoker::new(settings, runtimes.listeners.handle().clone())))
@@ -294,7 +294,7 @@ fn open(
     let cluster = Cluster::new(*node);
     let disk = DataDisk::new(config);
     disk.publish(&cluster);
-    cluster.hold_level(config.upgrade().hold_level);
+    cluster.hold_level(config.upgrade.hold_level);
     if member.is_known {
         cluster.note_restart();
     }
@@ -374,7 +374,7 @@ fn handlers_build(registry: &Registry, build: NodeBuild<'_>, containment: &Conta
 
 /// Returns the feature level of a cluster that this node founds. Restored data may need more than the held level.
 fn founding_level(config: &Config, identity: &Identity) -> u32 {
-    match config.upgrade().hold_level {
+    match config.upgrade.hold_level {
         0 => codec::features(),
         held => held.max(identity.format).min(codec::features()),
     }
@@ -488,7 +488,7 @@ fn serve(
     };
     runtime.block_on(async { tokio::join!(open_admin, learn_leaders).0 }).map_err(StartError::Access)?;
     let settings = ingress::IngressSettings::new(&config.ingress, addresses.ingress, start.files.ingress)
-        .with_anonymous_rate(config.auth().anonymous_rate);
+        .with_anonymous_rate(config.auth.anonymous_rate);
     let at_ingress = {
         let _entered = runtime.enter();
         at_ingress.listen()?.with_tls(certificates.ingress.clone()).with_drain_start(stop.clone())
@@ -628,7 +628,7 @@ fn host_settings(config: &Config, partitions: u32) -> HostSettings {
     let threads = match config.handlers.threads as usize {
         // Half of the processors remain for requests, the log and peers. On two processors, a second thread costs a
         // third of the reads.
-        0 => (config.processors().count() / 2).clamp(1, HANDLER_THREADS_MAX as usize),
+        0 => (config.processors.count() / 2).clamp(1, HANDLER_THREADS_MAX as usize),
         threads => threads,
     };
     HostSettings {

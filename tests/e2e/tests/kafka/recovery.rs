@@ -172,7 +172,7 @@ fn now() -> Millis {
 async fn until_restorable(node: &Subscriber) {
     let moment = now();
     wait::until("the log is uploaded", || async {
-        let continuous = node.admin.get("/cluster").ok::<ClusterDocument>().await.backups.unwrap().continuous;
+        let continuous = node.admin.get("/cluster").ok::<ClusterDocument>().await.backups.continuous;
         let ranges = continuous.unwrap_or_default().ranges;
         if ranges.last().is_some_and(|range| range.until.0 >= moment) { Ok(()) } else { Err(ranges) }
     })

@@ -39,7 +39,7 @@ pub(super) async fn moment() -> Millis {
 pub(super) async fn until_restorable(admin: &Http) -> Vec<RestorableRange> {
     let now = moment().await;
     wait::until("the log is uploaded", || async {
-        let continuous = admin.get("/cluster").ok::<Cluster>().await.backups.unwrap().continuous;
+        let continuous = admin.get("/cluster").ok::<Cluster>().await.backups.continuous;
         let ranges = continuous.clone().unwrap_or_default().ranges;
         if ranges.last().is_some_and(|range| range.until.0 >= now) { Ok(ranges) } else { Err(continuous) }
     })
@@ -214,7 +214,7 @@ async fn compaction_during_an_outage_leaves_a_reported_gap() {
     until_metric(&process, "abide_backup_gaps_total", |gaps| gaps > 0.0).await;
     wait::until("the status names the gap", || async {
         let cluster: Cluster = process.admin.get("/cluster").ok().await;
-        let ranges = cluster.backups.unwrap().continuous.unwrap().ranges;
+        let ranges = cluster.backups.continuous.unwrap().ranges;
         let is_named = cluster.problems.iter().any(|problem| problem.text.contains("cannot be restored"));
         if is_named && ranges.len() == 2 { Ok(()) } else { Err(ranges) }
     })

@@ -50,7 +50,7 @@ async fn backups_encrypted_and_rotated_restore_only_with_the_new_key() {
     let process = program.start();
     let cli = Cli::new(ABIDE, &process);
     cli.ok("snapshot create");
-    until_cluster(&process, "encryption", |cluster| cluster.backups.as_ref().unwrap().encrypted).await;
+    until_cluster(&process, "encryption", |cluster| cluster.backups.encrypted).await;
     offline(&old).ok(&format!("snapshot rotate-key --store {sealed} --new-key {new}"));
     let failed = cli.run("snapshot create").document.to_string();
     assert!(failed.contains("SN032"), "{failed}");

@@ -43,7 +43,7 @@ async fn moment() -> String {
 async fn until_uploaded(node: &Process) {
     let now = clock();
     wait::within(wait::PATIENCE, Duration::from_millis(50), "the store has all changes", || async {
-        let backup = node.admin.get("/cluster").ok::<Cluster>().await.backups.and_then(|it| it.continuous);
+        let backup = node.admin.get("/cluster").ok::<Cluster>().await.backups.continuous;
         let range = backup.as_ref().and_then(|backup| backup.ranges.last());
         if range.is_some_and(|range| range.until >= now) { Ok(()) } else { Err(backup) }
     })

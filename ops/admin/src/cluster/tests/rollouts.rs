@@ -158,15 +158,17 @@ async fn one_file_per_node_is_a_problem_soon_after_the_last_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_build_is_recommended_until_an_operator_chooses() {
+async fn unset_partition_builds_is_mixed_until_the_level_rises() {
     let fake = deployed();
-    assert_eq!(fake.problems("note").await, [""; 0], "the level lacks the setting");
+    let shown = || settings::values(&fake.cluster().wanted())["partition_builds"].clone().unwrap();
+    fake.want(|wanted| wanted.cluster.features = codec::FLOOR.into());
+    assert_eq!(shown(), "mixed");
 
-    fake.want(|wanted| wanted.cluster.features = level::ACTIVE_BUILDS.into());
-    assert!(fake.problems("note").await[0].contains("`abide cluster config set partition_builds one`"));
+    fake.want(|wanted| wanted.cluster.features = level::ONE_BUILD_BY_DEFAULT.into());
+    assert_eq!(shown(), "one");
 
     fake.send(Method::PUT, "/cluster/settings/partition_builds", r#"{"value":"mixed"}"#).await;
-    assert_eq!(fake.problems("note").await, [""; 0]);
+    assert_eq!(shown(), "mixed");
 }
 
 #[tokio::test(start_paused = true)]

@@ -211,7 +211,7 @@ fn closed_node_needs_its_authority_and_a_token() {
     create_ca(&certs, CertOptions::for_ca()).unwrap();
     let files = create_node(&certs, &certs, None, &["127.0.0.1".to_owned()], CertOptions::for_node()).unwrap();
     let node = start(&runtime, folder.path(), |config| {
-        config.auth_mut().required = true;
+        config.auth.required = true;
         config.admin.tls_cert.clone_from(&files.certificate);
         config.admin.tls_key.clone_from(&files.key);
     });
