@@ -174,10 +174,6 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![warn(missing_docs)]
 
-// The host's interface to handlers. Released programs may name these items, so they stay exported.
-#[doc(hidden)]
-pub use abide_sdk::{OutgoingSend, TurnStart, attempt, turn};
-
 #[doc(hidden)]
 pub use abide_sdk::{__private, macro_support};
 pub use abide_sdk::{AccessOperation, AccessRequest, Provided, RequestOrigin};
@@ -186,7 +182,7 @@ pub use abide_sdk::{
     Exhausted, Flow, HandlerError, Handlers, Header, InvocationHandle, Join, JoinAll, KeptHandlers, Keyed, Limit, Log,
     LogPage, LogWriter, Map, NoError, Object, Operation, OrDomain, OrTerminal, Priority, Promise, Race, Read, Registry,
     RegistryBuilder, RetryPolicy, SelectAll, Sent, Service, Slept, State, StateError, Step, StepError, StoredOrder,
-    Terminal, Timeout, TransactionError, Transport, TransportError, Turn, UnknownTarget, Workflow, client,
+    Terminal, Timeout, TransactionError, Transport, TransportError, Turn, UnknownTarget, Workflow, at_await, client,
     decode_fields, encode_fields, handlers, helper, object, prelude, service, workflow,
 };
 pub use abide_sdk::{Hit, HitCount, HitPage, IndexRequest, IndexValue, KeyPage, TypedQuery, is_replaying};

@@ -70,7 +70,7 @@ impl Logging {
         let handle = tracing_subscriber::registry().with(filter).with(layer).try_init().ok().map(|()| handle);
         if handle.is_some() {
             output::start_queue();
-            abide_sdk::__private::note_abide_subscriber();
+            abide_sdk::host::note_abide_subscriber();
         }
         match format {
             LineFormat::Text if handle.is_some() => console::escape_panics(),

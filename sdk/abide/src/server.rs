@@ -16,7 +16,7 @@ use abide_node::node::{
 use abide_node::schedule::Schedule;
 #[cfg(feature = "postgres")]
 use abide_postgres::PostgresProjections;
-use abide_sdk::service::Executable;
+use abide_sdk::host::Executable;
 use abide_sdk::{Client, Handlers, KeptHandlers, Keyed, Registry, RegistryBuilder, Service};
 
 use crate::logging::{self, Console, Logging, ProgramCrates};

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use abide_model::authorization::{AUTHORIZE_METADATA, AccessOperation};
 use abide_model::protocol::{Header, caller};
 
-use crate::service::{Options, ServiceDescriptor};
+use crate::descriptor::{Options, ServiceDescriptor};
 
 thread_local! {
     /// Whether a handler on this thread has read its caller since the last [`take_caller_read`].

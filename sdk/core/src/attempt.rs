@@ -30,7 +30,6 @@ pub use latest::{LatestState, ObjectVersion, StateSender};
 pub use probe::StepProbe;
 #[doc(hidden)]
 pub use replay::{RehearsalReport, RetryReport};
-pub use scope::at_await;
 #[doc(hidden)]
 pub use stored::StoredJournal;
 pub use weight::Weight;
@@ -52,12 +51,13 @@ use abide_model::retries::StepRetries;
 use abide_model::table::{Awaiting, JournalRow};
 use bytes::Bytes;
 
-use crate::Flow;
 use crate::collection::source::EntrySource;
+use crate::descriptor::HandlerResult;
+use crate::executable::{Executable, FlowFuture, Instance};
+use crate::fields::{Fields, StateError};
+use crate::flow::Flow;
 use crate::index::source::QuerySlot;
 use crate::retry::RetryPolicy;
-use crate::service::{Executable, Fields, FlowFuture, HandlerResult, Instance};
-use crate::state::StateError;
 use crate::state::capture::capture_write;
 use crate::state::readers::{READERS, needs_other_code};
 use crate::state::rules::StateLevel;
@@ -457,7 +457,7 @@ impl Execution for Attempt {
         loop {
             let polled = {
                 let _replayed = self.replay.borrow_mut().mark_poll();
-                let _scope = scope::enter(&self.replay);
+                let _scope = crate::polling::enter(self.replay.clone());
                 future.as_mut().poll(cx)
             };
             let mut replay = self.replay.borrow_mut();

@@ -4,7 +4,7 @@
 
 use std::any::type_name;
 
-use crate::attempt::scope;
+use crate::polling;
 use crate::warned::WarnedSubjects;
 
 static REPORTED: WarnedSubjects = WarnedSubjects::new();
@@ -40,6 +40,6 @@ pub(crate) fn report(service: &str, place: &str) {
 
 /// Names the type, because the name of a step may contain data.
 pub(crate) fn report_in_step<T>() {
-    let Some(service) = scope::current().and_then(|replay| replay.borrow().service.clone()) else { return };
-    report(&service.descriptor().name, &format!("a step's `{}`", type_name::<T>()));
+    let Some(service) = polling::current().and_then(|flow| flow.service_name()) else { return };
+    report(&service, &format!("a step's `{}`", type_name::<T>()));
 }

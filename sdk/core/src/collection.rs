@@ -24,5 +24,4 @@ mod stored_order;
 
 pub use log::Log;
 pub use map::Map;
-pub use page::LogPage;
 pub use stored_order::StoredOrder;

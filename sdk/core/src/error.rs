@@ -1,7 +1,5 @@
 //! Errors of handlers, steps and calls.
 
-pub mod derived;
-
 use std::any::{Any, type_name};
 use std::fmt;
 use std::time::Duration;

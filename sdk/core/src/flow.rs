@@ -31,10 +31,10 @@ use serde::de::DeserializeOwned;
 
 use crate::access::{RequestOrigin, note_caller_read, note_headers_read};
 use crate::attempt::replay::{ObjectAddress, OpId, Replay};
-use crate::client::{Callable, Request};
-use crate::entity::Entity;
+use crate::calls::{Callable, Request};
+use crate::entity::{Entity, Object, Service, Workflow};
 use crate::error::{AnyError, StepError, Terminal};
-use crate::{Object, Service, Workflow, wire};
+use crate::wire;
 
 pub use combine::{Either, Elapsed, Join, JoinAll, Race, SelectAll, Timeout};
 pub use invocation::InvocationHandle;

@@ -3,7 +3,7 @@
 //! | module | duty |
 //! |---|---|
 //! | `value` | the types that can be indexed, and their order |
-//! | `declaration` | turns the attributes of a struct into definitions |
+//! | `declaration` | the definitions of indexes, and their rules of access |
 //! | `query`, `answer` | typed queries and their results |
 //! | `request` | a query as an `authorize` function sees it |
 //! | `source` | the connection from flows to their node's engine |

@@ -9,13 +9,12 @@ mod ignored;
 pub(crate) mod losses;
 mod matcher;
 pub(crate) mod members;
-pub(crate) mod proof;
 mod read_back;
 mod scan;
 mod structure;
 
 pub(crate) use compare::{Sets, equivalent, is_same};
-pub(crate) use composition::Composition;
+pub(crate) use composition::{Composition, VariantId};
 pub(crate) use difference::{Difference, Recode, ValueType, ValueTypes, is_blank, recode};
 pub(crate) use ignored::ignored_members;
 pub(crate) use matcher::encodes_as;

@@ -63,8 +63,7 @@
 //! For your own types, add `#[derive(schemars::JsonSchema)]` and the dependency `schemars = "1"`. The web UI builds
 //! forms from the schemas, and `/services/{name}/openapi` publishes them for other tools.
 //!
-//! The macros generate ordinary implementations of [`Entity`], [`Handlers`] and [`client::Callable`]. [`attempt`] runs
-//! a flow against its journal; it does no I/O and is driven by the host.
+//! The macros generate ordinary implementations of [`Entity`], [`Handlers`] and [`client::Callable`].
 
 #![warn(missing_docs)]
 
@@ -72,27 +71,35 @@
 #[cfg(test)]
 extern crate self as abide;
 
-pub mod attempt;
 pub mod client;
 #[doc(hidden)]
+pub mod host;
+#[doc(hidden)]
 pub mod macro_support;
-#[doc(hidden)]
-pub mod observer;
-#[doc(hidden)]
-pub mod outline;
 pub mod service;
-pub mod turn;
 
 mod access;
+mod attempt;
+mod calls;
 mod changed_values;
 mod collection;
+mod decoding;
+mod descriptor;
 mod entity;
 mod error;
+mod executable;
+mod executor;
+mod fields;
 mod flow;
 mod index;
 mod json;
+mod log_page;
+mod observer;
+mod outline;
 mod panics;
 mod payload;
+mod polling;
+mod proof;
 mod provided;
 mod random;
 mod random_defaults;
@@ -103,8 +110,11 @@ mod remote_turn;
 mod replayed;
 mod retry;
 mod retry_after;
+mod shape;
 mod state;
 mod timer;
+mod transport;
+mod turn;
 mod warned;
 mod wire;
 
@@ -115,13 +125,16 @@ pub use abide_model::command::Priority;
 #[doc(inline)]
 pub use abide_model::protocol::Header;
 pub use access::{AccessRequest, RequestOrigin};
-pub use client::{Client, TransactionError, Transport, TransportError};
-pub use collection::{Log, LogPage, Map, StoredOrder};
-pub use entity::{Entity, Executor, Handlers, KeptHandlers, Keyed, Object, Service, Workflow};
+pub use attempt::scope::at_await;
+pub use calls::{Client, TransactionError};
+pub use collection::{Log, Map, StoredOrder};
+pub use entity::{Entity, Keyed, Object, Service, Workflow};
 pub use error::{
     AnyError, CODE_METADATA, CallError, ERROR_METADATA, HandlerError, NoError, OrDomain, OrTerminal, StepError,
     Terminal,
 };
+pub use executor::{Executor, Handlers, KeptHandlers};
+pub use fields::StateError;
 pub use flow::{
     Awaited, CallFuture, Either, Elapsed, Flow, InvocationHandle, Join, JoinAll, Limit, LogWriter, Operation, Promise,
     Race, SelectAll, Sent, Slept, Step, Timeout,
@@ -132,47 +145,26 @@ pub use index::answer::{Hit, HitCount, HitPage, KeyPage};
 pub use index::query::TypedQuery;
 pub use index::request::IndexRequest;
 pub use index::value::IndexValue;
+pub use log_page::LogPage;
 pub use provided::Provided;
 pub use registry::{Registry, RegistryBuilder, UnknownTarget};
 pub use replayed::is_replaying;
 pub use retry::{Exhausted, RetryPolicy};
-pub use state::{State, StateError, decode_fields, encode_fields};
-pub use turn::{OutgoingSend, Read, Turn, TurnStart};
+pub use state::{State, decode_fields, encode_fields};
+pub use transport::{Transport, TransportError};
+pub use turn::{Read, Turn};
 
 /// The path by which the macros find [`macro_support`], here and in crates that re-export this one as `__private`.
 #[doc(hidden)]
 pub mod __private {
     pub use abide_macros::test;
 
-    pub use crate::access::{has_read_only_token_headers, take_caller_read};
-    pub use crate::attempt::replay::MIGRATION_ENTRY;
-    pub use crate::changed_values::{ChangedValue, changed_values};
-    pub use crate::collection::fit::{CollectionField, EntryFit, collection_fields};
-    pub use crate::collection::inline::{inline_entries, needs_level_13};
+    // The command `abide` converts the keys of entries, and uses only the facade.
     pub use crate::collection::key::{
         EntryKeyError, decode as decode_entry_key, from_json as entry_key_from_json, to_json as entry_key_json,
     };
-    pub use crate::collection::page::STREAM_METADATA;
-    pub use crate::collection::source::EntrySource;
-    pub use crate::index::declaration::IndexDeclaration;
-    pub use crate::index::source::{FlowIncarnation, QuerySlot, QuerySource};
-    pub use crate::json::losses::{Loss, LossKind};
     pub use crate::macro_support;
-    pub use crate::outline;
-    pub use crate::random_defaults::random_state_paths;
-    pub use crate::redact::hiding_values;
-    pub use crate::released::{check_edit, encode_entry_key};
-    pub use crate::remote_turn::{RemoteFailure, TurnResponse};
-    pub use crate::replayed::note_abide_subscriber;
-    pub use crate::state::baseline::Baseline;
-    pub use crate::state::capture::{SavedState, default_fields, state_after_turn};
-    pub use crate::state::edit::{StateEditError, validate_edit};
-    pub use crate::state::fit::{StateComparison, StateFit, UnknownMember, compare_state, state_fit};
-    pub use crate::state::layout::{MOVES, is_record};
-    pub use crate::state::read_back::{ReadBack, Settlement};
-    pub use crate::state::readers::{READERS, needs_other_code};
-    pub use crate::state::rules::{StateLevel, StateRules};
-    pub use crate::wire::encode;
+    pub use crate::released::encode_entry_key;
 }
 
 /// Everything that handlers need.

@@ -1,5 +1,9 @@
 //! Items used by macro-generated code. Not part of the public API.
 
+pub mod error;
+mod indexes;
+mod type_of;
+
 use std::future::Future;
 use std::pin::Pin;
 
@@ -10,34 +14,38 @@ pub use serde;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use self::indexes::{EmptyStates, StoredIndexOptions, define_index};
+pub use self::type_of::{Decodable, NotDecodable, NotRecodable, Recodable, TypeOf};
 pub use crate::access::AccessRequest;
 pub use crate::attempt::scope::{
     AwaitOperand, BorrowGuard, after_await, after_streaming, at_await, begin_borrow, hand_over,
 };
-use crate::client::TypedHandlers;
-pub use crate::client::{Callable, Caller, InsideCaller, Request, TypedHandler};
-pub use crate::collection::LogPage;
+pub use crate::calls::{Callable, Caller, InsideCaller, Request};
 pub use crate::collection::page::{answer_page, as_stream};
-pub use crate::entity::{Entity, Handlers, KeptHandlers, Keyed, Object, Service, Workflow};
+pub use crate::descriptor::{HandlerDescriptor, HandlerResult, Kind, Options, Rate};
+pub use crate::entity::{Entity, Keyed, Object, Service, Workflow};
 use crate::error::HandlerError;
-pub use crate::error::{NoError, derived as error};
+pub use crate::error::NoError;
+pub use crate::executor::{Handlers, KeptHandlers};
+pub use crate::fields::Fields;
+pub use crate::fields::StateError;
+pub use crate::fields::equality::{EquatablePair, FieldPair, FieldVisitor, OpaquePair};
+pub use crate::fields::{FieldNames, StateLayout};
 pub use crate::flow::Flow;
-pub use crate::index::declaration::{
-    EmptyStates, IndexDeclaration, IndexDeclarations, StoredIndexOptions, UnfitIndex, define_index,
-};
+pub use crate::index::declaration::{IndexDeclaration, IndexDeclarations, UnfitIndex};
 pub use crate::index::query::{OpenFields, QueryValue, TypedQuery};
 pub use crate::index::value::{IndexValue, UnfitValue, ValueOrder};
+pub use crate::log_page::LogPage;
+pub use crate::outline::{HandlerOutline, ServiceOutline};
 pub use crate::payload::{Payload, PayloadOf, WithSchema, WithoutSchema};
 pub use crate::provided::{NotProvided, Provided, ProvidedField};
 pub use crate::retry::{Exhausted, RetryPolicy};
-pub use crate::service::{Fields, HandlerDescriptor, HandlerResult, Kind, Options, Rate};
-pub use crate::state::StateError;
-pub use crate::state::equality::{EquatablePair, FieldPair, FieldVisitor, OpaquePair};
-pub use crate::state::layout::{FieldNames, StateLayout};
 pub use crate::state::loading::load;
 pub use crate::state::saving::{
     DescribedField, OtherField, TypedField, describes_fields, save, store_omitted, stores_omitted,
 };
+pub use crate::transport::TypedHandler;
+use crate::transport::TypedHandlers;
 pub use crate::turn::{Read, Turn};
 use crate::{redact, wire};
 
@@ -317,5 +325,5 @@ pub fn failure_of<E: HandlerError>(error: E) -> Failure {
 /// # Errors
 /// Always.
 pub fn misdirected<T: Entity>(handler: usize) -> HandlerResult {
-    Err(crate::entity::misdirected::<T>(handler))
+    Err(crate::executor::misdirected::<T>(handler))
 }

@@ -37,10 +37,12 @@ pub(crate) mod tests {
     use bytes::Bytes;
     use serde_json::{Value, json};
 
-    use crate::__private::{Baseline, StateLevel, is_record};
+    use crate::executable::Executable;
+    use crate::executor::{Executor, Handlers};
+    use crate::fields::Fields;
+    use crate::host::{Baseline, StateLevel, is_record};
     use crate::prelude::*;
-    use crate::service::{Executable, Fields};
-    use crate::{Executor, Handlers, TurnStart};
+    use crate::turn::TurnStart;
 
     thread_local! {
         /// The calls in which code that relies on its input would have panicked.

@@ -10,10 +10,10 @@ pub(crate) mod suspects;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::attempt::scope;
+use crate::fields::Fields;
 use crate::json::members::{Members, member_text, object_text, paired_elements, parse_elements};
 use crate::json::{Recode, is_same};
-use crate::service::{Executable, Fields};
+use crate::polling;
 
 /// Fewest digits of a default that may come from a clock. A date has this many.
 const TIME_DIGITS_MIN: usize = 8;
@@ -67,23 +67,17 @@ impl<'a> TwoDecodings<'a> {
 
 /// Returns `None` after a panic, because a program that only decodes a type needs no working `Serialize`.
 pub(crate) fn try_recode(json: &str, recode: Recode) -> Option<String> {
-    scope::outside(|| catch_unwind(AssertUnwindSafe(|| recode(json))).ok()?)
+    polling::outside(|| catch_unwind(AssertUnwindSafe(|| recode(json))).ok()?)
 }
 
-/// Returns the paths of the random defaults in an object, whose first load encodes as `loaded`. Runs user code.
-#[must_use]
-pub fn random_state_paths(service: &dyn Executable, stored: &Fields, loaded: &Fields) -> BTreeSet<String> {
+/// Returns the paths of the random defaults in an object, of which two loads encode as `first` and `second`.
+pub(crate) fn random_field_paths(stored: &Fields, first: &Fields, second: &Fields) -> BTreeSet<String> {
     fn text<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {
         str::from_utf8(fields.get(name)?).ok()
     }
-    if stored == loaded {
-        return BTreeSet::new();
-    }
-    let again = service.instantiate(stored).and_then(|instance| instance.layout().load_and_save(service, stored));
-    let again = again.unwrap_or_default();
     let mut search = DefaultSearch::default();
-    for name in loaded.keys() {
-        if let (Some(first), Some(second)) = (text(loaded, name), text(&again, name)) {
+    for name in first.keys() {
+        if let (Some(first), Some(second)) = (text(first, name), text(second, name)) {
             search.visit(text(stored, name), first, second, name);
         }
     }

@@ -4,8 +4,6 @@ use std::cell::Cell;
 
 use abide_model::protocol::{Failure, Metadata, VALUES_METADATA};
 
-use crate::outline::is_checking;
-
 /// The starts of serde's messages that quote a value.
 const QUOTING_ERRORS: [&str; 3] = ["invalid type: ", "invalid value: ", "unknown variant "];
 /// Parts of the decoding errors that a flow receives.
@@ -15,6 +13,21 @@ const RECEIVED_ERRORS: [&str; 3] =
 thread_local! {
     /// Whether this thread is inside [`hiding_values`].
     static HIDES_VALUES: Cell<bool> = const { Cell::new(false) };
+    /// Whether this thread is inside [`checking`]. Every decoding reads it, so it has no destructor.
+    static IS_CHECKING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs a part of a check before a deploy. `work` must not panic.
+pub(crate) fn checking<T>(work: impl FnOnce() -> T) -> T {
+    IS_CHECKING.set(true);
+    let result = work();
+    IS_CHECKING.set(false);
+    result
+}
+
+#[inline]
+pub(crate) fn is_checking() -> bool {
+    IS_CHECKING.get()
 }
 
 /// Runs a part of a check before a deploy, whose messages then quote no stored values. `work` must not panic.

@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use self::dependencies::Dependencies;
-use crate::entity::{Executor, Handlers, KeptHandlers};
-use crate::service::{Executable, Fields, StateError};
+use crate::executable::Executable;
+use crate::executor::{Executor, Handlers, KeptHandlers};
+use crate::fields::{Fields, StateError};
 
 /// The kept version that takes the flows without a version, unless another one has the option `unversioned`.
 const FIRST_VERSION: &str = "1";
@@ -288,14 +289,17 @@ impl RegistryBuilder {
     /// Adds the un-keyed service `T`, whose instances `make` creates. For a dependency that all instances share, use
     /// [`RegistryBuilder::provide`].
     #[must_use]
-    pub fn bind_with<T: Handlers + crate::Service>(self, make: impl Fn() -> T + Send + Sync + 'static) -> Self {
+    pub fn bind_with<T: Handlers + crate::entity::Service>(self, make: impl Fn() -> T + Send + Sync + 'static) -> Self {
         self.bind_constructed(move |_| Ok(make()))
     }
 
     /// Adds the object or workflow `T`. `prepare` runs after each load, and can fill fields with `#[serde(skip)]` from
     /// the state. For a dependency, use [`RegistryBuilder::provide`].
     #[must_use]
-    pub fn bind_prepared<T: Handlers + crate::Keyed>(self, prepare: impl Fn(&mut T) + Send + Sync + 'static) -> Self {
+    pub fn bind_prepared<T: Handlers + crate::entity::Keyed>(
+        self,
+        prepare: impl Fn(&mut T) + Send + Sync + 'static,
+    ) -> Self {
         self.bind_constructed(move |fields| {
             let mut instance = T::load(fields)?;
             prepare(&mut instance);

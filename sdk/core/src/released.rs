@@ -5,7 +5,8 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use crate::collection::key;
-use crate::service::{Executable, Fields};
+use crate::executable::Executable;
+use crate::fields::Fields;
 use crate::state::edit::validate_edit;
 
 /// Checks that `service` can read `stored` after `edit`. New code calls [`validate_edit`].

@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use abide_model::command::Next;
 
-use crate::service::ServiceDescriptor;
-
 /// Controls how a failed handler or step is retried.
 ///
 /// By default the delay starts at 500 ms and doubles up to 60 s. The invocation pauses after 70 attempts.
@@ -30,29 +28,6 @@ pub enum Exhausted {
     Pause,
     /// The last failure is the result.
     Fail,
-}
-
-/// Describes each option of the type that a handler's `retry` omits, and so resets. `texts` has one entry per handler.
-pub(crate) fn reset_options(service: &ServiceDescriptor, texts: &[&str]) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for (handler, text) in service.handlers.iter().zip(texts) {
-        let Some((own, wider)) = handler.options.retry.zip(service.options.retry) else { continue };
-        for (option, differs) in [
-            ("initial", own.initial != wider.initial),
-            ("factor", own.factor.total_cmp(&wider.factor).is_ne()),
-            ("max_interval", own.max_interval != wider.max_interval),
-            ("max_attempts", own.max_attempts != wider.max_attempts),
-            ("exhausted", own.exhausted != wider.exhausted),
-        ] {
-            if differs && !text.contains(option) {
-                warnings.push(format!(
-                    "`retry` of `{}/{}` resets the type's `{option}` to its default; set it on the handler too",
-                    service.name, handler.name
-                ));
-            }
-        }
-    }
-    warnings
 }
 
 impl Default for RetryPolicy {

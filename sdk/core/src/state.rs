@@ -8,7 +8,7 @@
 //! | `writer` | changes only the fields that the handler changed |
 //! | `upgrade` | stores defaults and migrations with the first write |
 //! | `readers` | records which code can read the result |
-//! | `read_back` | refuses a value that cannot load, unless `json::proof` covers its type |
+//! | `read_back` | refuses a value that cannot load, unless `proof` covers its type |
 //! | `reuse` | keeps the earlier JSON of a large field that still matches |
 
 mod assumed;
@@ -18,7 +18,6 @@ mod computed;
 pub(crate) mod decode;
 pub(crate) mod edit;
 mod encode;
-pub(crate) mod equality;
 pub(crate) mod fit;
 pub(crate) mod layout;
 pub(crate) mod loading;
@@ -40,8 +39,7 @@ pub(crate) mod writer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::redact::{hides_values, without_value};
-use crate::service::Fields;
+use crate::fields::{Fields, StateError};
 
 /// The bounds on an object's struct: it converts to and from stored fields, and has a default value.
 #[diagnostic::on_unimplemented(
@@ -52,42 +50,7 @@ pub trait State: Serialize + DeserializeOwned + Default {}
 
 impl<T: Serialize + DeserializeOwned + Default> State for T {}
 
-/// An error from encoding or decoding an object's state. Its text omits the stored value.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("state of `{object}`{}: {}", in_field(.field), without_value(.reason))]
-pub struct StateError {
-    /// Name of the object type.
-    pub object: String,
-    /// The field that caused the error, if known.
-    pub field: Option<String>,
-    /// The stored value, truncated.
-    pub found: Option<String>,
-    /// A description of the problem.
-    pub reason: String,
-}
-
-fn in_field(field: &Option<String>) -> String {
-    field.as_ref().map(|field| format!(", field `{field}`")).unwrap_or_default()
-}
-
 impl StateError {
-    /// Returns the text with the stored value, for users who may read the state.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_value(&self) -> String {
-        if hides_values() {
-            return self.to_string();
-        }
-        let found = self.found.as_ref().map(|found| format!("; found `{found}`")).unwrap_or_default();
-        format!("state of `{}`{}: {}{found}", self.object, in_field(&self.field), self.reason)
-    }
-
-    /// Sets the name of the object type.
-    #[must_use]
-    pub fn of(self, name: &str) -> Self {
-        Self { object: name.to_owned(), ..self }
-    }
-
     fn new<S>(error: FieldError) -> Self {
         let name = std::any::type_name::<S>();
         let object = name.rsplit("::").next().unwrap_or(name).to_owned();
@@ -239,7 +202,7 @@ mod tests {
         let source = EntrySource::default();
         source.apply(&[created]);
         EntrySource::attach(Some(&source), || {
-            assert!(decode_fields::<Board<crate::Map<String, u8>>>(&stored).is_ok());
+            assert!(decode_fields::<Board<crate::collection::Map<String, u8>>>(&stored).is_ok());
             assert!(decode_fields::<Board<BTreeMap<String, serde_json::Value>>>(&stored).is_err());
             assert!(decode_fields::<Account>(&stored).is_ok());
             assert!(decode_fields::<Loose>(&stored).is_ok());

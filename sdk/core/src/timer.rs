@@ -9,8 +9,11 @@ use abide_model::id::{InvocationId, Millis};
 use abide_model::timer::NAME_HEADER;
 use serde::de::DeserializeOwned;
 
-use crate::client::{FlowCaller, Request, TurnCaller};
-use crate::{Flow, HandlerError, Keyed, Turn};
+use crate::calls::{Request, TurnCaller};
+use crate::entity::Keyed;
+use crate::error::HandlerError;
+use crate::flow::{Flow, FlowCaller};
+use crate::turn::Turn;
 
 impl<T, E> Request<TurnCaller<'_>, T, E> {
     /// Sends the request after `delay`, as the timer `name` of the object that receives it. It replaces that object's

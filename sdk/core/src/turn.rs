@@ -10,9 +10,8 @@ use abide_model::protocol::{Header, caller};
 use bytes::Bytes;
 
 use crate::access::{RequestOrigin, note_caller_read, note_headers_read};
-use crate::client::{Callable, TurnCaller};
+use crate::entity::Keyed;
 use crate::random::Random;
-use crate::{Keyed, Object, Service, Workflow};
 
 /// The inputs of a turn.
 #[derive(Clone, Debug)]
@@ -49,11 +48,12 @@ pub struct OutgoingSend {
 }
 
 /// A cancellation and its place among the turn's sends.
-#[doc(hidden)]
 #[non_exhaustive]
 #[derive(Clone, Copy, Debug)]
 pub struct TurnCancel {
+    /// The invocation to cancel.
     pub target: InvocationId,
+    /// The number of messages that the turn sent before.
     pub earlier_sends: usize,
 }
 
@@ -209,24 +209,6 @@ impl Turn {
     pub fn headers(&self) -> &[Header] {
         note_headers_read(&self.start.headers);
         &self.start.headers
-    }
-
-    /// Returns a client for the object `T` with this key. A turn can only send; use a flow to await results.
-    #[must_use]
-    pub fn object<T: Object + Callable>(&self, key: impl Into<String>) -> T::Client<TurnCaller<'_>> {
-        T::client(TurnCaller { turn: self }, Some(key.into()))
-    }
-
-    /// Returns a client for the service `T`. A turn can only send; use a flow to await results.
-    #[must_use]
-    pub fn service<T: Service + Callable>(&self) -> T::Client<TurnCaller<'_>> {
-        T::client(TurnCaller { turn: self }, None)
-    }
-
-    /// Returns a client for the workflow `T` with this key. A turn can only send; use a flow to await results.
-    #[must_use]
-    pub fn workflow<T: Workflow + Callable>(&self, key: impl Into<String>) -> T::Client<TurnCaller<'_>> {
-        T::client(TurnCaller { turn: self }, Some(key.into()))
     }
 
     /// Cancels an invocation when the turn commits. A pending invocation never starts, a running one is asked to stop,

@@ -8,15 +8,14 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::attempt::scope;
+use crate::decoding::{record_losses, undecoded};
 use crate::json::losses::recode_losses;
-use crate::json::proof::TypeProof;
 use crate::json::{Recode, Scan, Sets, ValueType, ignored_members, loads_changed, may_serialize_again, recode};
-use crate::outline::{record_losses, undecoded};
+use crate::proof::TypeProof;
 use crate::random_defaults::suspects;
 use crate::redact::without_value;
 use crate::warned::WarnedSubjects;
-use crate::{changed_values, panics};
+use crate::{changed_values, panics, polling};
 
 /// Most levels of lists and objects that `serde_json` decodes.
 const DEPTH_MAX: usize = 127;
@@ -39,7 +38,7 @@ impl Encoded {
     /// Encodes `value` and checks its numbers and its depth.
     pub(crate) fn new<T: Serialize>(value: &T) -> Result<Self, String> {
         let json = to_json(value)?;
-        let needs_scan = scope::is_replaying() || json.contains("null");
+        let needs_scan = polling::is_replaying() || json.contains("null");
         let scan = if needs_scan { scan(value, &json, None).unwrap_or_default() } else { Scan::default() };
         let loss = scan.lost_number().or_else(|| excess_depth(&json));
         let has_lost_number = scan.non_finite.count > 0;
@@ -107,11 +106,11 @@ fn to_json<T: Serialize>(value: &T) -> Result<String, String> {
 /// Serializes `value` again, or returns `None` if the first pass has consumed it. `recode` is present if `T` can be
 /// decoded. In a build that aborts, the scan is empty unless `json` may contain NaN, or a set that a replay compares.
 fn scan<T: Serialize>(value: &T, json: &str, recode: Option<Recode>) -> Option<Scan> {
-    let is_replaying = scope::is_replaying();
+    let is_replaying = polling::is_replaying();
     let second_pass = || {
         if is_replaying {
             let encode_only = || ValueType::EncodeOnly(Scan::structs_of(value));
-            scope::encoded(json, recode.map_or_else(encode_only, ValueType::Decodable));
+            polling::encoded(json, recode.map_or_else(encode_only, ValueType::Decodable));
         }
         let may_have_set = is_replaying && json.contains('[');
         if may_serialize_again(json) || may_have_set { Scan::of(value, is_replaying) } else { Scan::default() }

@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
-use abide::attempt::{Attempt, Progress};
+use abide::host::{Attempt, Progress};
 use abide::prelude::*;
 use abide_model::protocol::{Code, NotificationId, NotificationResult, RawMessage, Value};
 use bytes::Bytes;

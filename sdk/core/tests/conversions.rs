@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use abide::__private::StateLevel;
+use abide::host::StateLevel;
 use abide::prelude::*;
 use abide::service::{Fields, StateError};
 use abide::{Entity, Executor, Handlers};

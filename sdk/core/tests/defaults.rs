@@ -2,8 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use abide::__private::StateLevel;
-use abide::attempt::Execution as _;
+use abide::host::{Execution as _, StateLevel};
 use abide::prelude::*;
 use abide::{Log, Map};
 use abide_model::protocol::{Code, NotificationId, NotificationResult, PlainCommand, RawMessage, SetState, Value};

@@ -3,11 +3,11 @@
 use std::sync::{Arc, Mutex, Once};
 
 use abide::__private::macro_support::{self, Bytes};
-use abide::__private::outline::decoding_losses;
-use abide::__private::{Baseline, StateLevel};
 use abide::Registry;
+use abide::host::outline::decoding_losses;
+use abide::host::{Baseline, Executable, StateLevel};
 use abide::prelude::*;
-use abide::service::{Executable, Fields};
+use abide::service::Fields;
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
 #[derive(Default, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::task::{Context, Waker};
 
-use abide::attempt::{Attempt, Progress};
+use abide::host::{Attempt, Progress};
 use abide::prelude::*;
 use abide_model::limits::{UNCOMMITTED_STEP_BYTES_MAX, UNCOMMITTED_STEPS_MAX};
 use abide_model::protocol::RawMessage;
@@ -209,7 +209,7 @@ fn failed_step_keeps_earlier_results_and_gets_all_its_attempts() {
 #[cfg(feature = "sqlx")]
 #[tokio::test]
 async fn step_in_postgres_waits_for_the_commit() {
-    use abide::attempt::Execution as _;
+    use abide::host::Execution as _;
 
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let mut world = world("bill", json(format!("postgres://user:password@{}/db", silent.local_addr().unwrap())));

@@ -3,8 +3,8 @@
 use std::any::type_name;
 use std::cell::{Cell, RefCell};
 
-use abide::__private::{Baseline, StateLevel};
 use abide::Registry;
+use abide::host::{Baseline, StateLevel};
 use abide::prelude::*;
 use abide::service::Fields;
 use serde::ser::{SerializeStruct as _, Serializer};

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
-use abide::attempt::Execution as _;
+use abide::host::Execution as _;
 use abide::prelude::*;
 use bytes::Bytes;
 use futures_util::FutureExt as _;

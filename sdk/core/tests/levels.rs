@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::cmp::Reverse;
 
-use abide::__private::{StateLevel, StateRules};
+use abide::host::{StateLevel, StateRules};
 use abide::prelude::*;
 use abide::{Limit, Log, Map};
 use abide_model::command::Next;

@@ -3,10 +3,10 @@
 use std::fmt::Debug;
 use std::hash::{BuildHasher, RandomState};
 
-use abide::__private::{Baseline, StateLevel};
+use abide::host::{Baseline, Executable, StateLevel, TurnStart};
 use abide::prelude::*;
-use abide::service::{Executable, Fields};
-use abide::{Entity, Executor, Handlers, TurnStart};
+use abide::service::Fields;
+use abide::{Entity, Executor, Handlers};
 use abide_model::command::Next;
 
 use crate::conversions::{LEVELS, migrated, run_with_replays};

@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use abide::__private::{Baseline, StateLevel};
+use abide::host::{Baseline, Executable, Instance, StateLevel, TurnStart};
 use abide::prelude::*;
-use abide::service::{Executable, Fields, Instance};
-use abide::{Handlers, Map, Registry, TurnStart};
+use abide::service::Fields;
+use abide::{Handlers, Map, Registry};
 
 use crate::diagnostics::warnings_after;
 use crate::levels::signal;

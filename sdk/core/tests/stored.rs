@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use abide::__private::{check_edit, state_after_turn};
+use abide::Executor;
+use abide::host::{Executable, TurnStart, check_edit, state_after_turn};
 use abide::prelude::*;
-use abide::service::{Executable, Fields};
-use abide::{Executor, TurnStart};
+use abide::service::Fields;
 use abide_model::command::{FieldChange, StateEdit};
 use abide_model::protocol::{Code, EagerStateResult, GetEagerState, OneWayCall, RawMessage, SetState, Value};
 use bytes::Bytes;

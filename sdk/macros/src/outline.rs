@@ -88,30 +88,30 @@ fn literal_argument(tokens: &[TokenTree]) -> Option<String> {
 
 /// Generates the statement that reports the losses of `input`. The argument of a kept flow may lack `Serialize`.
 pub(crate) fn compare_argument(ty: &syn::Type) -> TokenStream {
-    let outline = quote!(::abide::__private::outline);
+    let support = quote!(::abide::__private::macro_support);
     quote!({
         #[allow(unused_imports)]
-        use #outline::{NotRecodable as _, Recodable as _};
-        (&#outline::TypeOf::<#ty>(::core::marker::PhantomData)).report_losses(&input);
+        use #support::{NotRecodable as _, Recodable as _};
+        (&#support::TypeOf::<#ty>(::core::marker::PhantomData)).report_losses(&input);
     })
 }
 
 /// Generates the statement that adds the random defaults of `ty` to the `input` of a flow.
 pub(crate) fn add_defaults(ty: &syn::Type) -> TokenStream {
-    let outline = quote!(::abide::__private::outline);
+    let support = quote!(::abide::__private::macro_support);
     quote! {
         let input = {
             #[allow(unused_imports)]
-            use #outline::{NotRecodable as _, Recodable as _};
-            (&#outline::TypeOf::<#ty>(::core::marker::PhantomData)).with_defaults(input)
+            use #support::{NotRecodable as _, Recodable as _};
+            (&#support::TypeOf::<#ty>(::core::marker::PhantomData)).with_defaults(input)
         };
     }
 }
 
 /// Generates the method for `entity`. `named` pairs each handler with a name under which it is registered.
 pub(crate) fn method(entity: &Ident, named: &[(&HandlerMethod, LitStr)]) -> TokenStream {
-    let outline = quote!(::abide::__private::outline);
-    let value_type = |ty: TokenStream| quote!((&#outline::TypeOf::<#ty>(::core::marker::PhantomData)).value_type());
+    let support = quote!(::abide::__private::macro_support);
+    let value_type = |ty: TokenStream| quote!((&#support::TypeOf::<#ty>(::core::marker::PhantomData)).value_type());
     let handlers = named.iter().map(|(handler, name)| {
         let conditions = &handler.conditions;
         let argument = match &handler.signature.argument {
@@ -122,15 +122,15 @@ pub(crate) fn method(entity: &Ident, named: &[(&HandlerMethod, LitStr)]) -> Toke
         let operations = calls.map(|ContextCall { method, name }| quote!((#method, #name)));
         quote! {
             #(#[cfg(#conditions)])*
-            #outline::HandlerOutline { name: #name, argument: #argument, operations: &[#(#operations),*] }
+            #support::HandlerOutline { name: #name, argument: #argument, operations: &[#(#operations),*] }
         }
     });
     let state = value_type(quote!(#entity));
     quote! {
-        fn __outline() -> ::core::option::Option<#outline::ServiceOutline> {
+        fn __outline() -> ::core::option::Option<#support::ServiceOutline> {
             #[allow(unused_imports)]
-            use #outline::{Decodable as _, NotDecodable as _};
-            ::core::option::Option::Some(#outline::ServiceOutline { state: #state, handlers: ::std::vec![#(#handlers),*] })
+            use #support::{Decodable as _, NotDecodable as _};
+            ::core::option::Option::Some(#support::ServiceOutline { state: #state, handlers: ::std::vec![#(#handlers),*] })
         }
     }
 }

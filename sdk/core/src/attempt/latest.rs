@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use abide_model::collection::StoredCollections;
 
-use crate::service::Fields;
+use crate::fields::Fields;
 
 /// One committed version of an object.
 #[derive(Debug)]

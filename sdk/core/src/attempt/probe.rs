@@ -51,7 +51,7 @@ impl Drop for Observed<'_> {
 
 /// Runs code of `step` under the probe of this thread, if it has one.
 pub(crate) fn observe<T>(invocation: InvocationId, step: &str, code: impl FnOnce() -> T) -> T {
-    let _step = super::scope::enter_step();
+    let _step = crate::polling::enter_step();
     PROBE.with(|probe| {
         let _observed = probe.get().map(|probe| {
             let mut poll = probe.lock();

@@ -56,11 +56,11 @@ use bytes::Bytes;
 use super::compare::mismatch;
 use super::stored::StoredJournal;
 use super::{AttemptError, AttemptStart, Clock};
+use crate::descriptor::{HandlerResult, Kind};
 use crate::index::source::QuerySlot;
 use crate::json::ValueType;
 use crate::random::Random;
 use crate::retry::RetryPolicy;
-use crate::service::{HandlerResult, Kind};
 use borrows::ObjectBorrow;
 use cursor::{JournalCursor, RecordedCommand};
 pub(crate) use defaults::JournaledValue;
@@ -143,7 +143,7 @@ pub(crate) struct Replay {
     /// entries and signals have no completion id.
     losses: u32,
     /// The service that warnings name.
-    pub(crate) service: Option<std::sync::Arc<dyn crate::service::Executable>>,
+    pub(crate) service: Option<std::sync::Arc<dyn crate::executable::Executable>>,
     occurrences: StepOccurrences,
     current_step: Option<StepExecution>,
     mistakes: FlowMistakes,

@@ -1,33 +1,31 @@
-//! Tracks the attempt that this thread is polling, for the code that `#[handlers]` inserts at every `.await`.
+//! Connects the code that `#[handlers]` inserts at every `.await` with the attempt that this thread is polling.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use super::replay::{ObjectAddress, Replay};
 use crate::entity::Entity;
 use crate::json::ValueType;
+use crate::polling::{self, PolledFlow, is_in_step};
 use crate::state::capture::{capture, capture_write, save};
 
 thread_local! {
-    static CURRENT: RefCell<Option<Rc<RefCell<Replay>>>> = const { RefCell::new(None) };
     /// The position of the last taken result in the order of reveals.
     static TAKEN: Cell<u64> = const { Cell::new(0) };
-    static IS_IN_STEP: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Restores the previous attempt when dropped, also while a panic unwinds.
-pub(crate) struct Scope {
-    previous: Option<Rc<RefCell<Replay>>>,
-}
+impl PolledFlow for RefCell<Replay> {
+    fn is_replaying(&self) -> bool {
+        self.borrow().is_replaying()
+    }
 
-/// Makes `replay` the current one until the guard is dropped.
-pub(crate) fn enter(replay: &Rc<RefCell<Replay>>) -> Scope {
-    Scope { previous: CURRENT.replace(Some(Rc::clone(replay))) }
-}
+    fn add_type(&self, json: &str, value_type: ValueType) {
+        self.borrow_mut().add_type(json, value_type);
+    }
 
-impl Drop for Scope {
-    fn drop(&mut self) {
-        CURRENT.set(self.previous.take());
+    fn service_name(&self) -> Option<String> {
+        self.borrow().service.as_ref().map(|service| service.descriptor().name.clone())
     }
 }
 
@@ -92,69 +90,34 @@ pub fn begin_borrow(borrower: Option<&'static str>, later_fields: Option<&'stati
 
 impl Drop for BorrowGuard {
     fn drop(&mut self) {
-        // A flow may be dropped while its thread exits.
-        if let Ok(Some(replay)) = CURRENT.try_with(|current| current.borrow().clone()) {
+        if let Some(replay) = current() {
             replay.borrow_mut().end_borrow(self.later_fields);
         }
     }
 }
 
-/// Returns whether this thread is polling a flow that has journal entries left to replay.
-pub(crate) fn is_replaying() -> bool {
-    CURRENT.with_borrow(|replay| replay.as_ref().is_some_and(|replay| replay.borrow().is_replaying()))
-}
-
-/// Reports the type of a value that a replaying flow has encoded as `json`.
-pub(crate) fn encoded(json: &str, value_type: ValueType) {
-    if let Some(replay) = CURRENT.with_borrow(Clone::clone) {
-        replay.borrow_mut().add_type(json, value_type);
-    }
-}
-
-/// Marks the code of a step until it is dropped.
-pub(super) struct StepScope {
-    was_in_step: bool,
-}
-
-pub(super) fn enter_step() -> StepScope {
-    StepScope { was_in_step: IS_IN_STEP.replace(true) }
-}
-
-impl Drop for StepScope {
-    fn drop(&mut self) {
-        IS_IN_STEP.set(self.was_in_step);
-    }
-}
-
-pub(crate) fn is_in_step() -> bool {
-    IS_IN_STEP.get()
-}
-
 /// Returns the attempt that this thread is polling.
 pub(crate) fn current() -> Option<Rc<RefCell<Replay>>> {
-    CURRENT.with_borrow(Clone::clone)
-}
-
-/// Runs user code that must not reach the current attempt.
-pub(crate) fn outside<T>(run: impl FnOnce() -> T) -> T {
-    let _scope = Scope { previous: CURRENT.take() };
-    run()
+    let flow: Rc<dyn Any> = polling::current()?;
+    flow.downcast().ok()
 }
 
 /// Returns the current attempt, unless this thread runs a step or no flow.
 pub(crate) fn journaling() -> Option<Rc<RefCell<Replay>>> {
-    CURRENT.with_borrow(Clone::clone).filter(|_| !is_in_step())
+    current().filter(|_| !is_in_step())
 }
 
 /// Marks the end of an `.await` that did not change the object. An error may undo changes made after this point.
 pub fn after_await() {
-    CURRENT.with_borrow(|replay| replay.iter().for_each(|replay| replay.borrow_mut().saw_all()));
+    if let Some(replay) = current() {
+        replay.borrow_mut().saw_all();
+    }
 }
 
 /// Like [`after_await`], for a streaming step. The step borrows a field, so the state was seen before the operand was
 /// evaluated. Changes by the step's arguments precede the step, so an error must not undo them.
 pub fn after_streaming<T: Entity>(entity: &T) {
-    let Some(replay) = CURRENT.with_borrow(Clone::clone) else { return };
+    let Some(replay) = current() else { return };
     let _offer = replay.borrow().offer_seen();
     let Ok((fields, report)) = capture(false, || save(entity)) else { return };
     let mut replay = replay.borrow_mut();

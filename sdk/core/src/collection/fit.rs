@@ -7,11 +7,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::key;
+use crate::executable::Executable;
+use crate::fields::{Fields, StateError};
 use crate::json::losses::{Loss, LossKind, recode_losses};
 use crate::json::{Recode, ignored_members};
 use crate::random_defaults::TwoDecodings;
 use crate::redact::for_report;
-use crate::service::{Executable, Fields, StateError};
 use crate::state::capture::capture;
 
 /// The result of reading a stored entry in today's types.

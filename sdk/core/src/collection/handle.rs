@@ -21,8 +21,9 @@ use super::key;
 use super::source::EntrySource;
 use super::spellings::other_spellings;
 use crate::attempt::scope;
+use crate::fields::Fields;
 use crate::json::Recode;
-use crate::service::Fields;
+use crate::polling;
 use crate::state::{capture, nan};
 use crate::wire::Encoded;
 
@@ -230,7 +231,7 @@ pub(super) fn decode_key<K: DeserializeOwned>(stored: &[u8]) -> K {
 /// Decodes an entry that was just overwritten or removed. Returns `None` if it does not fit `T`.
 pub(super) fn decode_replaced<T: DeserializeOwned>(json: &[u8]) -> Option<T> {
     let decoded = nan::from_slice(json).ok();
-    if decoded.is_none() && !scope::is_replaying() {
+    if decoded.is_none() && !polling::is_replaying() {
         let expected = std::any::type_name::<T>();
         tracing::warn!(expected, "a handler overwrote or removed an entry that does not fit the type of its map");
     }
@@ -277,7 +278,7 @@ impl CollectionState {
     pub(super) fn check_keys<K: Serialize + DeserializeOwned>(&mut self) {
         let is_rekeying = self.head.is_some_and(|head| head.is_rekeying());
         // The rows are ahead of a replay, and the first execution has passed this check.
-        if !(self.has_unchecked_keys || is_rekeying) || scope::is_replaying() {
+        if !(self.has_unchecked_keys || is_rekeying) || polling::is_replaying() {
             return;
         }
         let name = std::any::type_name::<K>();
@@ -312,7 +313,7 @@ impl CollectionState {
         self.check_keys::<K>();
         let Some((id, source)) = self.id.zip(self.source.as_ref()) else { return };
         for other in other_spellings::<K>(key) {
-            if self.pending.contains_key(&other) || scope::is_replaying() {
+            if self.pending.contains_key(&other) || polling::is_replaying() {
                 continue;
             }
             let query = EntryQuery { kind: QueryKind::Get.into(), id, from: other, ..EntryQuery::default() };
@@ -342,7 +343,7 @@ impl CollectionState {
         let head = stored.unwrap_or(CollectionHead { is_log: self.is_log, ..CollectionHead::default() });
         assert!(head.is_log == self.is_log, "{STATE_MISMATCH}: a field cannot change between `Map` and `Log`");
         // A replay skips steps, so a read in a step must not save the flow a later read.
-        if !scope::is_in_step() {
+        if !polling::is_in_step() {
             self.head = Some(head);
         }
         head

@@ -211,7 +211,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Log<T> {
             }
         };
         let handle = CollectionHandle::load(deserializer, true, check_log_entry::<T>, read)
-            .inspect_err(|_| crate::outline::saw_log::<T>())?;
+            .inspect_err(|_| crate::shape::saw_log::<T>())?;
         Ok(Self { handle, entries: PhantomData })
     }
 }

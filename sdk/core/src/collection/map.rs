@@ -18,10 +18,10 @@ use super::inline::PendingEntries;
 use super::key;
 use super::range::MapRange;
 use super::stored_order::{StoredOrder, encode_bound};
-use crate::attempt::scope;
 use crate::json::dropped::{RecodedValue, count_dropped_values};
-use crate::json::proof::TypeProof;
 use crate::json::{Structure, ValueType, is_same, recode};
+use crate::polling;
+use crate::proof::TypeProof;
 use crate::state::merge::{entry_shape, merge_entry};
 use crate::state::nan;
 use crate::warned::WarnedSubjects;
@@ -216,8 +216,8 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         if !is_same(recode::<V>(&merged)?, changed) || entry_excess(&key, Some(&entry)).is_some() {
             return None;
         }
-        if scope::is_replaying() {
-            scope::encoded(&merged, ValueType::Decodable(recode::<V>));
+        if polling::is_replaying() {
+            polling::encoded(&merged, ValueType::Decodable(recode::<V>));
         }
         self.handle.lock().write(key, Some(value), Some(entry));
         Some(count_dropped_values(&merged, changed))
@@ -307,7 +307,7 @@ impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Deserialize<'de>
             }
         };
         let handle = CollectionHandle::load(deserializer, false, check_map_entry::<K, V>, read)
-            .inspect_err(|_| crate::outline::saw_map::<K, V>())?;
+            .inspect_err(|_| crate::shape::saw_map::<K, V>())?;
         Ok(Self(StoredOrder { handle, types: PhantomData }))
     }
 }

@@ -3,12 +3,11 @@
 use std::cell::Cell;
 
 use abide_model::protocol::Failure;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::Log;
-use crate::service::{HandlerResult, Options};
+use crate::descriptor::{HandlerResult, Options};
+use crate::log_page::{EpochStart, LogPage};
 
 /// The key in [`Options::metadata`] that marks a handler as a stream.
 pub const STREAM_METADATA: &str = "abide.stream";
@@ -35,48 +34,6 @@ impl ClosedStreams {
 impl Drop for ClosedStreams {
     fn drop(&mut self) {
         ARE_CLOSED.set(false);
-    }
-}
-
-/// The result of a handler that returns `&Log<T>`. The handler's argument is the index of the first wanted entry.
-///
-/// A page has at most 1,000 entries or about 256 KiB. The next one starts at `start + entries.len()`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-#[non_exhaustive]
-pub struct LogPage<T> {
-    /// The index of the first entry. It exceeds the requested index if that was trimmed, and never exceeds `end`.
-    pub start: u64,
-    /// Consecutive entries.
-    pub entries: Vec<T>,
-    /// The index that the log's next entry gets.
-    pub end: u64,
-    /// Whether no entry will follow, because the log is closed or the run of its workflow has ended.
-    pub closed: bool,
-    /// The time of the log's first write, in ms since the Unix epoch, or 0 before it. It changes when the log is
-    /// replaced or expires.
-    pub created_at: u64,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    epochs: Vec<EpochStart>,
-}
-
-/// The first index that a log assigned after a restore.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-struct EpochStart {
-    from: u64,
-    epoch: u64,
-}
-
-impl<T> LogPage<T> {
-    /// Returns a number that identifies the history of the entries below `index`. It is 0 if none of them follows a
-    /// restore.
-    ///
-    /// After a restore from snapshots, new entries reuse the indices of lost ones. A reader that keeps its position
-    /// outside of the cluster should keep this number with it. If a later page returns another one for that position,
-    /// some of the entries that it has read are lost.
-    #[must_use]
-    pub fn epoch_at(&self, index: u64) -> u64 {
-        self.epochs.iter().rfind(|start| start.from < index).map_or(0, |start| start.epoch)
     }
 }
 

@@ -159,7 +159,7 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
-    use crate::Map;
+    use crate::collection::Map;
 
     #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
     #[serde(try_from = "String")]

@@ -208,7 +208,7 @@ mod tests {
     use serde::Serialize;
 
     use super::*;
-    use crate::Map;
+    use crate::collection::Map;
     use crate::collection::order::KeyOrder;
     use crate::random::Random;
 

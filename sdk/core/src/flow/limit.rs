@@ -9,7 +9,8 @@ use abide_model::permit::LimitSpec;
 
 use super::{Flow, Operation};
 use crate::attempt::replay::{OpId, Replay};
-use crate::{Terminal, wire};
+use crate::error::Terminal;
+use crate::wire;
 
 /// A named limit on concurrency or rate that holds for the whole cluster. Steps and flows wait for its permits in
 /// order.

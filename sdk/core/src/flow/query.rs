@@ -9,10 +9,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Flow;
-use crate::index::answer::qualify_keys;
-use crate::index::query::QueryDraft;
+use crate::entity::Keyed;
+use crate::error::{StepError, Terminal};
+use crate::index::answer::{HitCount, HitPage, KeyPage, qualify_keys};
+use crate::index::query::{QueryDraft, TypedQuery};
 use crate::index::source::{QuerySlot, QuerySource};
-use crate::{HitCount, HitPage, KeyPage, Keyed, RetryPolicy, StepError, Terminal, TransportError, TypedQuery};
+use crate::retry::RetryPolicy;
+use crate::transport::TransportError;
 
 /// The longest delay between two tries of a query.
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(10);

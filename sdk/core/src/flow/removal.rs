@@ -6,8 +6,8 @@ use abide_model::error::UNSUPPORTED;
 use abide_model::protocol::Failure;
 
 use super::Flow;
-use crate::Keyed;
-use crate::attempt::scope;
+use crate::entity::Keyed;
+use crate::polling;
 
 impl Flow {
     /// Like [`crate::Turn::delete`], when the flow returns successfully. Until then, the object stays as it is. A
@@ -33,7 +33,7 @@ impl Flow {
 
     fn request_removal(&self, extend: impl FnOnce(&mut Removal)) {
         let mut replay = self.replay.borrow_mut();
-        if scope::is_in_step() {
+        if polling::is_in_step() {
             let text = "a step cannot delete or erase, because a replay skips it: move the call out of `cx.run`";
             replay.fail(Failure::coded(422, UNSUPPORTED, text), Some(Next::Fail(true)));
         } else {

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 
 use super::operation::{Watch, content};
 use crate::attempt::replay::{self, OpId, Replay};
-use crate::client::{Caller, InsideCaller, Request, UNENCODABLE};
+use crate::calls::{Caller, InsideCaller, Request, UNENCODABLE};
 use crate::error::{CallError, HandlerError, Terminal};
 use crate::wire;
 

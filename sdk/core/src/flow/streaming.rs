@@ -18,8 +18,9 @@ use serde::de::DeserializeOwned;
 
 use super::{Flow, Step};
 use crate::attempt::replay::Replay;
+use crate::collection::Log;
+use crate::error::{StepError, Terminal};
 use crate::wire::Encoded;
-use crate::{Log, StepError, Terminal};
 
 type StepFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, StepError>> + 'a>>;
 

@@ -32,7 +32,8 @@ use self::row::{StepRow, StepSettlement};
 pub use self::session::IsolationLevel;
 use self::session::StepSession;
 use super::Flow;
-use crate::{RetryPolicy, StepError, Terminal};
+use crate::error::{StepError, Terminal};
+use crate::retry::RetryPolicy;
 
 /// The longest delay between two tries to find the outcome of a failed step.
 const SETTLE_INTERVAL_MAX: Duration = Duration::from_secs(10);

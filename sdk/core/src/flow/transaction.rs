@@ -9,7 +9,7 @@ use abide_model::id::Millis;
 
 use super::request::CallFault;
 use super::{CallFuture, Flow, FlowCaller, Sent};
-use crate::client::{ResultsDecoder, TransactionCall, TransactionError, TransactionParts};
+use crate::calls::{ResultsDecoder, TransactionCall, TransactionError, TransactionParts};
 use crate::error::AnyError;
 
 impl Flow {

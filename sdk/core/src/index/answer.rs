@@ -10,8 +10,8 @@ use serde::de::{Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use crate::client::TransportError;
 use crate::error::Terminal;
+use crate::transport::TransportError;
 
 /// One page of a query's result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use abide_model::index::IndexQuery;
 use serde::Serialize;
 
 use super::value::{UnfitValue, to_json};
-use crate::client::TransportError;
+use crate::transport::TransportError;
 
 /// A query of an index, for [`crate::Client::find`] or [`crate::Flow::find`].
 ///

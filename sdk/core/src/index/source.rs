@@ -8,7 +8,7 @@ use abide_model::index::IndexQuery;
 use bytes::Bytes;
 
 use super::answer::KeyPage;
-use crate::client::{BoxFuture, TransportError};
+use crate::transport::{BoxFuture, TransportError};
 
 /// One use of an invocation id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -33,9 +33,9 @@ pub trait IndexValue: Serialize + DeserializeOwned + 'static {
 /// The order of a type's JSON.
 #[derive(Debug)]
 pub struct ValueOrder {
-    pub(super) kind: ValueKind,
-    pub(super) variants: Vec<IndexVariant>,
-    pub(super) is_required: bool,
+    pub(crate) kind: ValueKind,
+    pub(crate) variants: Vec<IndexVariant>,
+    pub(crate) is_required: bool,
 }
 
 /// The reason why an index cannot represent a type or a value.
@@ -117,7 +117,7 @@ impl ValueOrder {
 }
 
 /// Returns the JSON of a value. Refuses NaN and infinities, because JSON would turn them into null.
-pub(super) fn to_json<T: Serialize>(value: &T) -> Result<String, UnfitValue> {
+pub(crate) fn to_json<T: Serialize>(value: &T) -> Result<String, UnfitValue> {
     let json = serde_json::to_string(value).map_err(|error| UnfitValue::Encoding(error.to_string()))?;
     let loss = if json.contains("null") { Scan::of(value, false).lost_number() } else { None };
     loss.map_or(Ok(json), |reason| Err(UnfitValue::Encoding(reason)))

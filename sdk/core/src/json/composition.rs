@@ -6,7 +6,7 @@ use std::mem::discriminant;
 
 /// A variant of an enum, or a tuple struct.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct VariantId {
+pub(crate) struct VariantId {
     of: &'static str,
     index: u32,
     /// Only the length shows that `skip_serializing_if` has left out an element of a tuple.
@@ -20,7 +20,7 @@ pub(crate) struct Composition {
     pub(super) digest: u64,
     /// Whether JSON may not show all of the value, even if its type is plain.
     pub(crate) is_irregular: bool,
-    pub(super) variants: Vec<VariantId>,
+    pub(crate) variants: Vec<VariantId>,
 }
 
 impl Composition {

@@ -7,7 +7,7 @@
 use std::hint::black_box;
 use std::ptr;
 
-use crate::outline::derived_name;
+use crate::shape::derived_name;
 
 /// The search for conversions in one value.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use super::compare::DEPTH_MAX;
 use super::dropped::FOREIGN_VALUES;
 use super::losses::{Loss, LossKind, TESTED_BYTES_MAX};
 use super::members::{Members, parse_elements};
-use crate::outline::{Shape, shape_of};
+use crate::shape::{Shape, shape_of};
 
 /// A value that only a type which skips it can pass: the string is not UTF-8, and the number is out of range.
 const PROBE: &[u8] = b"[\"\xFF\",1e999]";

@@ -1,6 +1,6 @@
 //! A serializer that writes nothing, and notes the struct or variant behind each JSON object.
 //!
-//! A [`Shape`](crate::outline::Shape) ends where serde buffers its input, as it does for `flatten` and tagged enums.
+//! A [`Shape`](crate::shape::Shape) ends where serde buffers its input, as it does for `flatten` and tagged enums.
 //! Their `Serialize` hides less, and needs no invented values.
 
 use std::any::type_name;

@@ -8,10 +8,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::TwoDecodings;
-use crate::attempt::scope;
-use crate::json::proof::TypeProof;
 use crate::json::{Recode, recode};
-use crate::outline::{Shape, derived_shape};
+use crate::polling;
+use crate::proof::TypeProof;
+use crate::shape::{Shape, derived_shape};
 
 thread_local! {
     /// The result for each type, by the address of the function that decides it.
@@ -29,7 +29,7 @@ pub(crate) fn has_constant_defaults<T: Serialize + DeserializeOwned>() -> bool {
 fn cached(decide: fn() -> bool) -> bool {
     let key = decide as usize;
     DECIDED.with_borrow(|decided| decided.get(&key).copied()).unwrap_or_else(|| {
-        let is_constant = scope::outside(decide);
+        let is_constant = polling::outside(decide);
         DECIDED.with_borrow_mut(|decided| decided.insert(key, is_constant));
         is_constant
     })

@@ -12,11 +12,10 @@ use std::rc::Rc;
 
 use serde::de::DeserializeOwned;
 
-use crate::attempt::scope;
 use crate::json::members::{Members, parse_elements};
-use crate::outline::{Member, Shape, derived_shape};
-use crate::panics;
+use crate::shape::{Member, Shape, derived_shape};
 use crate::warned::WarnedSubjects;
+use crate::{panics, polling};
 
 /// The names that the shapes of uuid, chrono and jiff have.
 const IDS_AND_TIMES: [&str; 5] = ["Uuid", "DateTime", "NaiveDate", "Timestamp", "Date"];
@@ -29,7 +28,7 @@ thread_local! {
 /// Warns once per type and member. Does nothing in a step or outside of a flow. Runs user code.
 pub(crate) fn examine<T: DeserializeOwned + 'static>(json: &[u8]) {
     // User code may panic while its shape is traced.
-    if json.contains(&b'{') && scope::journaling().is_some() && panics::can_be_caught() {
+    if json.contains(&b'{') && polling::is_journaling() && panics::can_be_caught() {
         let shape = cached_shape(TypeId::of::<T>(), derived_shape::<T>);
         if let (Some(shape), Ok(json)) = (shape, str::from_utf8(json)) {
             warn_of_missing(&shape, json, type_name::<T>());
@@ -39,7 +38,7 @@ pub(crate) fn examine<T: DeserializeOwned + 'static>(json: &[u8]) {
 
 fn cached_shape(key: TypeId, trace: fn() -> Shape) -> Option<Rc<Shape>> {
     SHAPES.with_borrow(|shapes| shapes.get(&key).cloned()).unwrap_or_else(|| {
-        let shape = Some(scope::outside(trace)).filter(|shape| shape.has_part(is_id_or_time)).map(Rc::new);
+        let shape = Some(polling::outside(trace)).filter(|shape| shape.has_part(is_id_or_time)).map(Rc::new);
         SHAPES.with_borrow_mut(|shapes| shapes.insert(key, shape.clone()));
         shape
     })

@@ -4,7 +4,7 @@
 //! nothing that is stored, and a build that knows only the first name can run beside a later one. The later names are
 //! metadata.
 
-use crate::service::{HandlerDescriptor, Options, ServiceDescriptor};
+use crate::descriptor::{HandlerDescriptor, Options, ServiceDescriptor};
 
 /// The metadata key that the option `was` sets. Its value lists the later names, separated by commas.
 const NAMES_METADATA: &str = "abide.names";

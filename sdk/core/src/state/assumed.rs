@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::StateError;
-use super::layout::{Defaults, StateLayout};
-use crate::service::Fields;
+use super::layout::Defaults;
+use crate::fields::{Fields, StateError, StateLayout};
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct AssumedDefaults(BTreeMap<String, AssumedDefault>);

@@ -3,7 +3,6 @@
 use abide_model::collection::CollectionId;
 use abide_model::protocol::Failure;
 
-use super::StateError;
 use super::capture::{SavedState, StateReport, admit_turn, capture, capture_turn, refused_write};
 use super::non_finite::LOSS_REASON;
 use super::read_back::{ReadBack, RefusedField, Settlement};
@@ -12,8 +11,9 @@ use super::rules::StateLevel;
 use super::upgrade::{LoadedStruct, WriterForm};
 use super::writer::StateWriter;
 use crate::collection::source::EntrySource;
+use crate::executable::{Executable, Instance};
+use crate::fields::{Fields, StateError};
 use crate::observer::{self, DeployRule};
-use crate::service::{Executable, Fields, Instance};
 
 /// Turns in a row that change all large fields, after which the next one is expected to do so too.
 const REUSE_TRIES: u8 = 3;

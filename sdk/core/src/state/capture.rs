@@ -12,16 +12,17 @@ use abide_model::error::STATE_MISMATCH;
 use abide_model::protocol::Failure;
 use serde::Serialize;
 
-use super::StateError;
 use super::non_finite::NonFiniteFields;
 use super::read_back::{ChangedField, ReadBack, RefusedField};
 use super::reuse::REUSED_BYTES_MIN;
+use crate::changed_values;
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::collection::source::EntrySource;
-use crate::json::proof::TypeProof;
+use crate::entity::Entity;
+use crate::executable::{Executable, Instance};
+use crate::fields::{Fields, StateError};
 use crate::json::{Composition, Scan, Sets, Structure};
-use crate::service::{Executable, Fields, Instance};
-use crate::{Entity, changed_values};
+use crate::proof::TypeProof;
 
 thread_local! {
     static REPORT: RefCell<Option<StateReport>> = const { RefCell::new(None) };

@@ -6,8 +6,8 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use super::upgrade::LoadedStruct;
+use crate::fields::Fields;
 use crate::json::is_same;
-use crate::service::Fields;
 
 /// The treatment of an unstored value that differs at each load, such as a time.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -83,11 +83,11 @@ mod tests {
     use bytes::Bytes;
     use serde_json::json;
 
-    use crate::__private::{StateLevel, is_record};
+    use crate::fields::Fields;
+    use crate::host::{StateLevel, is_record};
     use crate::panics::ABORTS;
     use crate::panics::tests::{after_turn, after_turn_at, run_turn};
     use crate::prelude::*;
-    use crate::service::Fields;
 
     #[derive(Default, serde::Serialize, serde::Deserialize)]
     #[serde(from = "StoredName")]
@@ -224,7 +224,7 @@ mod tests {
     fn migration_in_an_aborting_build_converts_an_input_that_a_version_guards() {
         ABORTS.set(true);
         let stored = Fields::from([("euros".to_owned(), "7".into()), ("extra".to_owned(), "1".into())]);
-        let changes = StateLevel::Level14.migration(&crate::Executor::<Wallet>::new(), &stored).unwrap();
+        let changes = StateLevel::Level14.migration(&crate::executor::Executor::<Wallet>::new(), &stored).unwrap();
         let change = |field| changes.iter().find(|change| change.field == field).map(|change| change.value.clone());
         assert_eq!(
             ["cents", "version", "euros", "extra"].map(change),

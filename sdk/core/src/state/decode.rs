@@ -14,7 +14,7 @@ use super::FieldError;
 use super::nan::NullAsNan;
 use super::observed::{self, OpenPart};
 use crate::collection::source::EntrySource;
-use crate::service::Fields;
+use crate::fields::Fields;
 
 thread_local! {
     /// The last reference that a `Map` or `Log` has decoded.

@@ -5,15 +5,15 @@ use abide_model::command::StateEdit;
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::StateError;
-use super::layout::{StateLayout, is_record};
+use super::layout::is_record;
 use super::loading::reload;
 use super::read_back::is_same_state;
 use super::readers::{READERS, needs_other_code};
 use crate::collection::inline::has_same_keys;
+use crate::executable::Executable;
+use crate::fields::{Fields, StateError, StateLayout};
 use crate::json::dropped::FOREIGN_VALUES;
 use crate::json::is_same;
-use crate::service::{Executable, Fields};
 
 /// Most members of one field that are tested for being unknown. Each test decodes the state twice.
 const PROBES_MAX: usize = 32;

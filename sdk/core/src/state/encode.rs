@@ -6,8 +6,8 @@ use serde::ser::{Impossible, SerializeMap, SerializeStruct, Serializer};
 use super::layout::is_record;
 use super::read_back::RefusedField;
 use super::{FieldError, capture, reuse};
+use crate::fields::Fields;
 use crate::json::is_same;
-use crate::service::Fields;
 
 pub(super) struct FieldsSerializer;
 

@@ -1,19 +1,21 @@
 //! Describes how a struct reads and rewrites stored fields, for the check before a deploy.
 
 use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 
-use super::StateError;
 use super::capture::capture;
 use super::owner::is_struct;
 use super::read_back::is_same_state;
 use super::upgrade::{LoadedStruct, text};
+use crate::executable::Executable;
+use crate::fields::{Fields, StateError};
 use crate::json::losses::{Loss, LossKind, losses};
 use crate::json::{is_blank, is_same};
-use crate::outline::Shape;
-use crate::service::{Executable, Fields};
+use crate::random_defaults::random_field_paths;
+use crate::shape::Shape;
 
 /// The differences between the stored fields of one object and a struct that can read them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -153,4 +155,14 @@ fn field_losses(object: LoadedStruct<'_>, field: &str, value: &Bytes) -> Vec<Los
 fn is_fixed(shape: &Shape, path: &str) -> bool {
     let mut names = path.split('.').skip(1);
     names.try_fold(shape, |shape, name| is_struct(shape).then(|| shape.member(name))).is_some()
+}
+
+/// Returns the paths of the random defaults in an object, whose first load encodes as `loaded`. Runs user code.
+#[must_use]
+pub fn random_state_paths(service: &dyn Executable, stored: &Fields, loaded: &Fields) -> BTreeSet<String> {
+    if stored == loaded {
+        return BTreeSet::new();
+    }
+    let again = service.instantiate(stored).and_then(|instance| instance.layout().load_and_save(service, stored));
+    random_field_paths(stored, loaded, &again.unwrap_or_default())
 }

@@ -6,10 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::StateError;
 use super::readers::{READERS, ReaderRecord};
+use crate::fields::{FieldNames, Fields, StateError, StateLayout};
 use crate::json::{Sets, equivalent};
-use crate::service::Fields;
 
 /// The stored field that maps the old names of renamed fields to their current names, as a JSON object.
 pub const MOVES: &str = "$abide.moved";
@@ -22,34 +21,6 @@ pub fn is_record(name: &str) -> bool {
 
 /// Returns the fields of a new object.
 pub(super) type Defaults<'a> = &'a dyn Fn() -> Result<Fields, StateError>;
-
-/// The stored names of a struct's fields, as `#[object]` reads them from its attributes.
-#[derive(Clone, Copy, Debug)]
-pub struct StateLayout {
-    /// The fields whose names are known.
-    pub fields: &'static [FieldNames],
-    /// Whether the struct reads no other names. A flattened field or a conversion may read any.
-    pub is_complete: bool,
-    /// Whether each field loads from its own JSON alone.
-    pub has_separate_fields: bool,
-    /// The option `removed`.
-    pub removed: &'static [&'static str],
-    /// The option `migrate`.
-    pub migrate: Option<fn(&mut Fields)>,
-    /// Decodes and encodes the struct without the function of `bind_prepared`, which may be costly or read entries.
-    pub reload: Option<Reload>,
-}
-
-pub(super) type Reload = fn(&Fields) -> Result<Fields, StateError>;
-
-/// The names of one field.
-#[derive(Clone, Copy, Debug)]
-pub struct FieldNames {
-    /// The name that the struct writes.
-    pub name: &'static str,
-    /// The other names that it reads.
-    pub aliases: &'static [&'static str],
-}
 
 impl FieldNames {
     fn all(&self) -> impl Iterator<Item = &'static str> {
@@ -85,10 +56,6 @@ impl StateView {
 }
 
 impl StateLayout {
-    /// The layout of a type that implements `Entity` by hand.
-    pub const UNKNOWN: Self =
-        Self { fields: &[], is_complete: false, has_separate_fields: false, removed: &[], migrate: None, reload: None };
-
     pub(super) fn has_aliases(&self) -> bool {
         self.fields.iter().any(|field| !field.aliases.is_empty())
     }

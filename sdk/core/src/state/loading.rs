@@ -3,13 +3,13 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::capture::{ExaminedField, StateReport, capture, with_report};
-use super::layout::StateLayout;
-use super::{State, StateError, decode_fields};
-use crate::Entity;
-use crate::attempt::scope;
+use super::{State, decode_fields};
+use crate::entity::Entity;
+use crate::executable::Executable;
+use crate::fields::{Fields, StateError, StateLayout};
 use crate::json::Structure;
-use crate::outline::Shape;
-use crate::service::{Executable, Fields};
+use crate::polling;
+use crate::shape::Shape;
 
 /// Decodes an object's state.
 ///
@@ -62,8 +62,8 @@ fn decode_view(
 impl StateLayout {
     pub(super) fn shape_of_field(&self, service: &dyn Executable, name: &str) -> Shape {
         match (service.outline().and_then(|outline| outline.state), self.field(name)) {
-            (Some(state), Some(field)) => scope::outside(|| state.member_shape(field.name)),
-            (Some(state), None) => scope::outside(|| state.shape()).member(name).clone(),
+            (Some(state), Some(field)) => polling::outside(|| state.member_shape(field.name)),
+            (Some(state), None) => polling::outside(|| state.shape()).member(name).clone(),
             (None, _) => Shape::Opaque,
         }
     }
@@ -132,7 +132,7 @@ pub(super) fn guarded(
     service: &dyn Executable,
     save: impl FnOnce() -> Result<Fields, StateError>,
 ) -> Result<(Fields, StateReport), StateError> {
-    catch_unwind(AssertUnwindSafe(|| scope::outside(|| capture(false, save)))).unwrap_or_else(|_| {
+    catch_unwind(AssertUnwindSafe(|| polling::outside(|| capture(false, save)))).unwrap_or_else(|_| {
         let reason = "the code that reads it panicked".to_owned();
         Err(StateError { object: service.descriptor().name.clone(), field: None, found: None, reason })
     })

@@ -13,12 +13,11 @@ use serde::de::DeserializeOwned;
 use super::nan::NullAsNan;
 use super::observed::observe;
 use super::owner::{Owner, TypeFacts};
-use crate::attempt::scope;
 use crate::json::Structure;
 use crate::json::dropped::RecodedValue;
 use crate::json::members::{Members, paired_elements, parse_elements};
-use crate::outline::{Shape, shape_of};
-use crate::panics;
+use crate::shape::{Shape, shape_of};
+use crate::{panics, polling};
 
 /// One value in its stored form, and as the struct encodes it.
 #[derive(Clone, Copy)]
@@ -30,7 +29,7 @@ pub(super) struct StoredValue<'a> {
 
 pub(crate) fn entry_shape<V: DeserializeOwned>(json: &str) -> Shape {
     let decode = || _ = V::deserialize(NullAsNan(&mut serde_json::Deserializer::from_slice(json.as_bytes())));
-    scope::outside(|| if panics::can_be_caught() { shape_of::<V>() } else { observe(decode).shape(json) })
+    polling::outside(|| if panics::can_be_caught() { shape_of::<V>() } else { observe(decode).shape(json) })
 }
 
 /// Returns the `changed` value of a map's entry with the unknown members of its unchanged parts.

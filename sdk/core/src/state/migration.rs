@@ -3,18 +3,17 @@
 use abide_model::collection::CollectionId;
 use abide_model::command::FieldChange;
 
-use super::StateError;
 use super::capture::capture;
 use super::computed::VaryingValue;
 use super::fit::{StateComparison, compare_state};
-use super::layout::StateLayout;
 use super::loading::guarded;
 use super::non_finite::LOSS_REASON;
 use super::rules::{StateLevel, StateRules};
 use super::upgrade::{LoadedStruct, UpgradeExtent, WriterForm};
+use crate::executable::Executable;
+use crate::fields::{Fields, StateError, StateLayout};
 use crate::json::is_same;
 use crate::json::losses::LossKind;
-use crate::service::{Executable, Fields};
 
 impl StateLayout {
     /// Returns whether user code computes the fields from the stored ones, as `migrate` and `#[serde(from)]` do.

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use super::layout::StateLayout;
+use crate::executable::Executable;
+use crate::fields::{Fields, StateLayout};
 use crate::json::NonFiniteCounts;
-use crate::service::{Executable, Fields};
 
 pub(crate) const LOSS_REASON: &str =
     "its default or conversion gives it NaN or an infinity, which JSON cannot store; use a finite number there";

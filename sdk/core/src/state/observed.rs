@@ -8,8 +8,8 @@ use std::cell::RefCell;
 use bytes::Bytes;
 
 use crate::json::members::Members;
-use crate::outline::{Member, Shape};
 use crate::panics;
+use crate::shape::{Member, Shape};
 
 thread_local! {
     /// The values that are being decoded, outermost first. It is empty unless [`observe`] runs.

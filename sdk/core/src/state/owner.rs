@@ -14,8 +14,8 @@ use std::ops::Deref;
 
 use crate::json::Structure;
 use crate::json::members::Members;
-use crate::outline::Shape;
 use crate::panics;
+use crate::shape::Shape;
 
 /// The facts about the type of a changed field or entry. Each runs user code, so it is computed on its first use.
 #[derive(Clone, Copy)]

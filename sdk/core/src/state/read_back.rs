@@ -5,19 +5,19 @@
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use super::State;
 use super::capture::{StateReport, capture, capture_write};
-use super::equality::FieldVisitor;
-use super::layout::{Reload, StateLayout};
 use super::loading::reload;
 use super::reuse::JsonOffer;
-use super::{State, StateError};
-use crate::attempt::scope;
+use crate::entity::Entity;
+use crate::executable::Executable;
+use crate::fields::equality::FieldVisitor;
+use crate::fields::{Fields, Reload, StateError, StateLayout};
 use crate::json::members::{Members, member_text, object_text};
-use crate::json::proof::TypeProof;
 use crate::json::{Encoding, Scan, is_same};
-use crate::outline::derived_shape;
-use crate::service::{Executable, Fields};
-use crate::{Entity, changed_values, panics};
+use crate::proof::TypeProof;
+use crate::shape::derived_shape;
+use crate::{changed_values, panics, polling};
 
 /// The check of one write. Its findings go to `report`.
 pub struct ReadBack<'a> {
@@ -105,7 +105,7 @@ impl ReadBack<'_> {
         let mut written = self.fields.clone();
         written.retain(|name, _| is_decoded(name));
         let _offer = JsonOffer::new(&written);
-        let (read, mut findings) = match scope::outside(|| capture_write(false, || load_and_save(&written))) {
+        let (read, mut findings) = match polling::outside(|| capture_write(false, || load_and_save(&written))) {
             Ok(loaded) => loaded,
             Err(error) => {
                 self.report.refused.push(unreadable(error, self.report));

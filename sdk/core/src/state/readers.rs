@@ -9,11 +9,10 @@ use std::collections::BTreeSet;
 use abide_model::error::STATE_MISMATCH;
 use serde::{Deserialize, Serialize};
 
-use super::StateError;
 use super::assumed::AssumedDefaults;
-use super::layout::{Defaults, StateLayout, StateView};
+use super::layout::{Defaults, StateView};
+use crate::fields::{Fields, StateError, StateLayout};
 use crate::panics;
-use crate::service::Fields;
 
 /// The stored field that holds the record, as a JSON object.
 pub const READERS: &str = "$abide.readers";

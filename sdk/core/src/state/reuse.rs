@@ -8,8 +8,9 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::capture::StateReport;
+use crate::executable::Executable;
+use crate::fields::Fields;
 use crate::json::encodes_as;
-use crate::service::{Executable, Fields};
 use crate::warned::WarnedSubjects;
 
 /// Smallest field for which a comparison pays, in bytes.

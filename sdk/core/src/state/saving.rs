@@ -7,14 +7,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::capture::{capture, with_report};
-use super::layout::StateLayout;
 use super::read_back::prove;
-use super::{State, StateError, encode_fields, nan};
+use super::{State, encode_fields, nan};
 use crate::collection::handle::CollectionHandle;
-use crate::json::proof::TypeProof;
+use crate::collection::{Log, Map};
+use crate::entity::Entity;
+use crate::fields::{Fields, StateError, StateLayout};
 use crate::panics;
-use crate::service::Fields;
-use crate::{Entity, Log, Map};
+use crate::proof::TypeProof;
 
 /// Encodes an object's state.
 ///

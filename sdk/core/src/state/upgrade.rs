@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::StateError;
-use super::layout::{MOVES, StateLayout};
+use super::layout::MOVES;
 use super::non_finite::NonFiniteFields;
 use super::read_back::is_same_state;
 use super::readers::{READERS, ReaderRecord};
 use super::rules::StateLevel;
+use crate::executable::Executable;
+use crate::fields::{Fields, StateError, StateLayout};
 use crate::json::dropped::{FOREIGN_VALUES, RecodedValue};
 use crate::json::is_same;
 use crate::panics;
-use crate::service::{Executable, Fields};
 
 /// A struct that was loaded from `stored` and encodes as `seen`.
 #[derive(Clone, Copy)]

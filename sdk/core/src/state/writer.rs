@@ -9,19 +9,19 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::computed::{VaryingValue, stored_name};
-use super::layout::StateLayout;
 use super::merge::StoredValue;
 use super::observed::observe;
 use super::owner::{Owner, TypeFacts};
 use super::read_back::is_same_state;
 use super::readers::{READERS, ReaderRecord};
 use super::upgrade::{LoadedStruct, StateUpgrade, text};
+use crate::executable::Executable;
+use crate::fields::{Fields, StateLayout};
 use crate::json::dropped::{count_dropped_values, dropped_members, without_conflicts};
 use crate::json::is_same;
 use crate::json::members::replace_parts;
-use crate::outline::Shape;
 use crate::panics;
-use crate::service::{Executable, Fields};
+use crate::shape::Shape;
 use crate::warned::WarnedSubjects;
 
 /// The difference between the stored fields and the encoding of a loaded struct.

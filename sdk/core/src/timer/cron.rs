@@ -6,8 +6,9 @@ use abide_schedule::Cron;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::client::{FlowCaller, Request, TurnCaller};
-use crate::{HandlerError, Terminal};
+use crate::calls::{Request, TurnCaller};
+use crate::error::{HandlerError, Terminal};
+use crate::flow::FlowCaller;
 
 /// The header that tells a timer's handler which time it runs for. The clock cannot, because it may be behind after a
 /// failover. HTTP does not allow this name, so no outside caller can move a timer with it.

@@ -14,8 +14,8 @@ use abide_model::id::{InvocationId, Millis, PartitionKey};
 use abide_model::protocol::*;
 use abide_model::table::{Awaiting, JournalRow};
 use abide_sdk::Handlers;
-use abide_sdk::attempt::{Attempt, AttemptStart, Clock, Progress};
-use abide_sdk::service::{Executable, Fields, Registry};
+use abide_sdk::host::{Attempt, AttemptStart, Clock, Executable, Progress};
+use abide_sdk::service::{Fields, Registry};
 use bytes::Bytes;
 
 pub type Answer = fn(&Call) -> Option<Result<String, Failure>>;

@@ -15,7 +15,7 @@ use super::mistakes::FlowMistake;
 use super::state::writes::changed_fields;
 use super::{OpId, Replay};
 use crate::collection::handle::CollectionHandle;
-use crate::service::Fields;
+use crate::fields::Fields;
 
 pub(super) struct ObjectBorrow {
     borrower: &'static str,

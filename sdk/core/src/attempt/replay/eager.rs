@@ -14,7 +14,7 @@
 use abide_model::limits::{UNCOMMITTED_STEP_BYTES_MAX, UNCOMMITTED_STEPS_MAX};
 use abide_model::protocol::{Code, EAGER_STEPS_METADATA, RawMessage};
 
-use crate::service::ServiceDescriptor;
+use crate::descriptor::ServiceDescriptor;
 
 /// The earliest time at which a step may start.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -23,8 +23,8 @@ use super::{RecordedCommand, Replay};
 use crate::attempt::compare::{self, mismatch};
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::collection::source::EntrySource;
+use crate::fields::Fields;
 use crate::random::Random;
-use crate::service::Fields;
 
 #[derive(Default)]
 pub(super) struct FlowEntries {

@@ -14,8 +14,8 @@ use super::Replay;
 use super::state::writes::{changed_fields, written};
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::entity::Entity;
+use crate::fields::Fields;
 use crate::json::equivalent;
-use crate::service::Fields;
 use crate::state::capture::StateReport;
 
 /// Distinguishes a flow's object from other values that have helpers, such as a copy of it.

@@ -1,4 +1,25 @@
 //! The messages of an attempt on their way to the journal: staged, emitted, flushed and committed.
+//!
+//! | phase | meaning |
+//! |---|---|
+//! | staged | The code has issued the command. A replay compares it with the journal and drops it. |
+//! | emitted | The journal lacks the command, so it is new. It waits for the end of the poll. |
+//! | flushed | The poll has returned it to the host, which proposes each flush as one unit. |
+//! | committed | The host has reported that flush as durable. Flushes are numbered from 1 and commit in order. |
+//!
+//! For example, a flow sets `self.paid = true` and then awaits `cx.run("bank", …)`:
+//!
+//! 1. The `.await` stages the write of `paid` ([`Outgoing::stage_first`]).
+//! 2. The journal lacks that write, so it is emitted. The poll returns it as flush 1.
+//! 3. The step waits, because a crash could still lose the write. After the commit of flush 1,
+//!    [`Outgoing::is_durable`] holds and the step starts.
+//! 4. The step ends. Its `Run` and its result are emitted, and leave as flush 2. A later step waits for that commit.
+//!
+//! If the node crashes while the step runs, the next attempt finds the write in the journal. It emits nothing, so the
+//! step starts again at once.
+//!
+//! Two kinds of messages take a detour. A *deferred* message waits until another one is emitted, so a flow that only
+//! reads writes nothing. A *permit* message goes to the front of the next flush, and does not delay the start of steps.
 
 use abide_model::erasure::Removal;
 use abide_model::id::Millis;
@@ -6,7 +27,7 @@ use abide_model::protocol::{Code, Failure, RawMessage, Sleep};
 
 use super::causes::FailureCauses;
 use super::eager::EagerWindow;
-use crate::service::ServiceDescriptor;
+use crate::descriptor::ServiceDescriptor;
 
 #[derive(Default)]
 pub(super) struct Outgoing {

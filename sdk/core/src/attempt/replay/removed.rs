@@ -7,7 +7,7 @@ use abide_model::protocol::Code;
 
 use super::cursor::JournalCursor;
 use super::state::writes::written;
-use crate::service::Fields;
+use crate::fields::Fields;
 
 /// Returns the collections of `initial` and of the journal that the struct never reads.
 ///

@@ -107,7 +107,7 @@ impl Replay {
         }
         let awaited: Vec<OpId> = self.ops.interruptible().collect();
         for op in awaited {
-            self.resolve(op, Err(crate::Terminal::cancelled().failure()));
+            self.resolve(op, Err(crate::error::Terminal::cancelled().failure()));
         }
     }
 

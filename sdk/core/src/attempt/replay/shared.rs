@@ -15,12 +15,12 @@ use bytes::Bytes;
 
 use super::Replay;
 use crate::attempt::latest::LatestState;
-use crate::attempt::scope;
 use crate::collection::handle::CollectionHandle;
 use crate::collection::source::EntrySource;
-use crate::service::{Executable, Fields, Instance};
+use crate::executable::{Executable, Instance};
+use crate::fields::{Fields, StateLayout};
+use crate::polling;
 use crate::state::capture::capture;
-use crate::state::layout::StateLayout;
 use crate::state::rules::StateLevel;
 
 /// The collections of a shared flow whose struct has any.
@@ -51,7 +51,7 @@ impl SharedEntries {
     fn load(&mut self) -> Result<&[CollectionHandle], Failure> {
         if self.loaded.is_none() {
             let load = || self.layout.load_and_report(self.service.as_ref(), &self.fields);
-            let (_, report) = scope::outside(|| EntrySource::attach(Some(&self.source), load))
+            let (_, report) = polling::outside(|| EntrySource::attach(Some(&self.source), load))
                 .map_err(|error| Failure::new(u32::from(STATE_MISMATCH.0), error.to_string()))?;
             self.loaded = Some(report.collections);
         }
@@ -123,7 +123,7 @@ impl Replay {
     pub(crate) fn current_collection(&mut self, initial: &CollectionHandle) -> CollectionHandle {
         let field = initial.lock().field.clone().unwrap_or_default();
         let Some(shared) = self.entries.shared_mut() else { return initial.clone() };
-        if scope::is_in_step() {
+        if polling::is_in_step() {
             return shared.newest(&field).ok().flatten().unwrap_or_else(|| initial.clone());
         }
         let waits = shared.waits;

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::results::LocalStep;
 use super::{OpId, OpKind, Replay, ResultEvent, StartCondition};
 use crate::attempt::monitor::MonitoredStep;
-use crate::service::ServiceDescriptor;
+use crate::descriptor::ServiceDescriptor;
 
 /// Decides in which poll steps start, and counts the running ones.
 #[derive(Default)]

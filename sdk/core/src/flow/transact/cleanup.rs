@@ -14,8 +14,8 @@ use sqlx::{PgPool, Row as _};
 
 use super::session;
 use super::table::statement;
-use crate::TransportError;
 use crate::index::source::{FlowIncarnation, QuerySlot};
+use crate::transport::TransportError;
 
 /// Time between the end of a process's cleanup of a database and the start of its next one.
 const INTERVAL: Duration = Duration::from_secs(60);

@@ -2,7 +2,7 @@
 
 use sqlx::postgres::PgDatabaseError;
 
-use crate::StepError;
+use crate::error::StepError;
 
 /// A standby refuses a serializable transaction with this code.
 const NOT_SUPPORTED: &str = "0A000";

@@ -19,10 +19,10 @@ use super::failure::{after_action, ended_by_action, of_action};
 use super::session::{self, StepSession};
 use super::table::{self, statement};
 use crate::attempt::replay::Replay;
+use crate::error::{StepError, Terminal};
 use crate::flow::query::source;
 use crate::index::source::{FlowIncarnation, QuerySlot};
 use crate::wire::{self, Encoded};
-use crate::{StepError, Terminal};
 
 /// Inserts the step's row and that of its place. Waits for a transaction that has inserted one of them.
 const INSERT: &str = "INSERT INTO abide_steps.results (step, cluster, invocation, incarnation, value) \

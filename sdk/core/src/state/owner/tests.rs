@@ -7,11 +7,11 @@ use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
-use crate::__private::StateLevel;
+use crate::fields::Fields;
+use crate::host::StateLevel;
 use crate::panics::ABORTS;
 use crate::panics::tests::{rely_on, run_turn};
 use crate::prelude::*;
-use crate::service::Fields;
 
 fn unwrapped<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
     let value = T::deserialize(deserializer);

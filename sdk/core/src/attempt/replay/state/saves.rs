@@ -8,7 +8,7 @@ use abide_model::protocol::{Code, Failure, RawMessage};
 use super::StateTracker;
 use crate::attempt::replay::Replay;
 use crate::collection::handle::{CollectionHandle, take_changes};
-use crate::service::{Fields, StateError};
+use crate::fields::{Fields, StateError};
 use crate::state::capture::{StateReport, refused_write};
 use crate::wire::Encoded;
 

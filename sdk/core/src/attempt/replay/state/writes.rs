@@ -11,8 +11,8 @@ use abide_model::restart::DEFAULT_ENTRY;
 use bytes::Bytes;
 
 use crate::attempt::replay::cursor::JournalCursor;
+use crate::fields::Fields;
 use crate::json::{Sets, equivalent};
-use crate::service::Fields;
 
 /// A recorded change of one field.
 pub(super) struct RecordedWrite {

@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 
 use super::nodes::NodeChoice;
 use super::{HttpTransport, failure_of, known_id, refusal_of, rejected};
-use crate::client::{OutgoingRequest, TransportError};
+use crate::transport::{OutgoingRequest, TransportError};
 
 impl HttpTransport {
     /// `convert` reads the result of an item that has no error.

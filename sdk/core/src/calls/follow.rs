@@ -14,9 +14,10 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use super::outside::decoded;
-use super::{BoxStream, OutsideCaller, Request, Start, TransportError};
-use crate::LogPage;
+use super::{OutsideCaller, Request};
 use crate::error::{CallError, HandlerError};
+use crate::log_page::LogPage;
+use crate::transport::{BoxStream, Start, TransportError};
 
 /// The index that stands for the end of the log at the first read.
 const TAIL: u64 = u64::MAX;

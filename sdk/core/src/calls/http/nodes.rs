@@ -13,7 +13,7 @@ use hyper::header::HeaderValue;
 use hyper::{Request, Response, StatusCode, Uri};
 
 use super::{HttpTransport, rejected};
-use crate::client::TransportError;
+use crate::transport::TransportError;
 
 /// Time for which other nodes are preferred to one that has failed.
 const AVOIDANCE: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@ use hyper::http::request::Builder;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{HttpTransport, IngressResponse, failure_of, rejected};
-use crate::client::{BoxStream, TransportError};
+use crate::transport::{BoxStream, TransportError};
 
 const EVENT_STREAM: &str = "text/event-stream";
 /// Time for which a broken watch tries to reconnect.

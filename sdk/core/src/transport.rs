@@ -1,5 +1,7 @@
 //! How requests from outside reach the platform.
 
+mod typed;
+
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,6 +14,7 @@ use abide_model::protocol::{Failure, Header, SignalResult};
 use bytes::Bytes;
 use futures_util::{Stream, stream};
 
+pub use self::typed::{TypedHandler, TypedHandlers};
 use crate::error::{CallError, HandlerError};
 
 /// A boxed future that may move between threads.
@@ -197,7 +200,7 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Returns the transport for requests whose `typed` handlers may be private, if it differs from this one.
     #[doc(hidden)]
-    fn for_typed_requests(&self, typed: super::TypedHandlers) -> Option<Arc<dyn Transport>> {
+    fn for_typed_requests(&self, typed: TypedHandlers) -> Option<Arc<dyn Transport>> {
         drop(typed);
         None
     }

@@ -8,11 +8,11 @@ use futures_util::{StreamExt as _, stream};
 use serde::de::DeserializeOwned;
 
 use super::outside::decoded;
-use super::{BoxFuture, Client, Transport, TransportError, Watch};
+use super::{Client, Watch};
 use crate::error::{CallError, NoError};
-use crate::index::answer::qualify_keys;
-use crate::index::query::QueryDraft;
-use crate::{HitCount, HitPage, TypedQuery};
+use crate::index::answer::{HitCount, HitPage, qualify_keys};
+use crate::index::query::{QueryDraft, TypedQuery};
+use crate::transport::{BoxFuture, Transport, TransportError};
 
 impl Client {
     /// Requests one page of the objects that match `query`. It reflects every write that was acknowledged before.

@@ -30,7 +30,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use self::nodes::{KnownNodes, NodeChoice};
 use super::request::transaction_id;
-use super::{Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, Start, Stop, Transport, TransportError};
+use crate::transport::{
+    Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, Start, Stop, Transport, TransportError,
+};
 use crate::wire;
 
 /// The characters to percent-encode in a path segment.

@@ -4,10 +4,6 @@
 
 use std::borrow::Cow;
 
-use abide_model::transaction;
-
-use super::Request;
-
 /// A handler that a typed client names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TypedHandler {
@@ -20,37 +16,21 @@ pub struct TypedHandler {
 }
 
 impl TypedHandler {
-    fn has_names(&self, service: &str, handler: &str) -> bool {
+    pub(crate) fn has_names(&self, service: &str, handler: &str) -> bool {
         self.service == service && self.handler == handler
     }
 }
 
 /// The handlers that only typed clients name in a request, batch or transaction.
 #[derive(Clone, Debug, Default)]
-pub struct TypedHandlers(Cow<'static, [TypedHandler]>);
+pub struct TypedHandlers(pub(crate) Cow<'static, [TypedHandler]>);
 
 impl TypedHandlers {
     pub(crate) fn one(handler: &'static TypedHandler) -> Self {
         Self(Cow::Borrowed(std::slice::from_ref(handler)))
     }
 
-    /// Omits each handler that an untyped request may name too, so that a typed neighbour lends it no access.
-    pub(super) fn of_all<C, T, E>(requests: &[Request<C, T, E>]) -> Self {
-        let mut handlers = Vec::new();
-        for handler in requests.iter().flat_map(|request| request.typed.0.iter()) {
-            if !handlers.contains(handler) {
-                handlers.push(*handler);
-            }
-        }
-        for Request { target, .. } in requests.iter().filter(|request| request.typed.is_empty()) {
-            // The argument of an untyped transaction can name any handler.
-            let names_any = transaction::is_target(&target.service, &target.handler);
-            handlers.retain(|typed| !names_any && !typed.has_names(&target.service, &target.handler));
-        }
-        Self(Cow::Owned(handlers))
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

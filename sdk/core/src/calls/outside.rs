@@ -11,13 +11,11 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{
-    Accepted, BoxFuture, Callable, Caller, OutgoingRequest, Request, Start, Stop, Transport, TransportError,
-    UNENCODABLE,
-};
+use super::{Callable, Caller, Request, UNENCODABLE};
+use crate::entity::{Object, Service, Workflow};
 use crate::error::{AnyError, CallError, HandlerError, NoError};
+use crate::transport::{Accepted, BoxFuture, OutgoingRequest, Start, Stop, Transport, TransportError};
 use crate::wire;
-use crate::{Object, Service, Workflow};
 
 /// Calls handlers through a [`Transport`]. Cloning is cheap.
 ///

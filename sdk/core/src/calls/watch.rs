@@ -11,8 +11,9 @@ use futures_util::{Stream, stream};
 use serde::de::DeserializeOwned;
 
 use super::outside::decoded;
-use super::{BoxStream, OutsideCaller, Request, Start, TransportError};
+use super::{OutsideCaller, Request};
 use crate::error::{CallError, HandlerError};
+use crate::transport::{BoxStream, Start, TransportError};
 
 impl<T, E> Request<OutsideCaller, T, E>
 where

@@ -3,8 +3,9 @@
 use std::any::Any;
 use std::convert::Infallible;
 
-pub use super::{CallError, HandlerError, Terminal};
-pub use crate::{Elapsed, TransactionError};
+pub use crate::calls::TransactionError;
+pub use crate::error::{CallError, HandlerError, Terminal};
+pub use crate::flow::Elapsed;
 
 /// No type implements this trait. It gives `?` a hint from the compiler.
 #[diagnostic::on_unimplemented(

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::{ResultsDecoder, TransactionError};
-use crate::client::Request;
-use crate::client::request::{RequestTarget, UNENCODABLE};
-use crate::client::tuples::for_each_tuple;
+use crate::calls::Request;
+use crate::calls::request::{RequestTarget, UNENCODABLE};
+use crate::calls::tuples::for_each_tuple;
 use crate::wire::{self, Encoded};
 
 /// The parts of a transaction: a tuple of 2 to 16 requests, or a `Vec` of requests with the same types.

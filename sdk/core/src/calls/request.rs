@@ -1,5 +1,6 @@
 //! A request being built.
 
+use std::borrow::Cow;
 use std::marker::PhantomData;
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use abide_model::transaction;
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::{TurnCaller, TypedHandlers};
+use super::TurnCaller;
+use crate::transport::TypedHandlers;
 use crate::turn::OutgoingSend;
 use crate::wire::{self, Encoded};
 
@@ -100,6 +102,24 @@ impl<C, T, E> Request<C, T, E> {
     pub(super) fn untyped<Other>(self) -> Request<C, (), Other> {
         let Self { caller, target, input, idempotency_key, headers, typed, result: _ } = self;
         Request { caller, target, input, idempotency_key, headers, typed, result: PhantomData }
+    }
+}
+
+impl TypedHandlers {
+    /// Omits each handler that an untyped request may name too, so that a typed neighbour lends it no access.
+    pub(super) fn of_all<C, T, E>(requests: &[Request<C, T, E>]) -> Self {
+        let mut handlers = Vec::new();
+        for handler in requests.iter().flat_map(|request| request.typed.0.iter()) {
+            if !handlers.contains(handler) {
+                handlers.push(*handler);
+            }
+        }
+        for Request { target, .. } in requests.iter().filter(|request| request.typed.is_empty()) {
+            // The argument of an untyped transaction can name any handler.
+            let names_any = transaction::is_target(&target.service, &target.handler);
+            handlers.retain(|typed| !names_any && !typed.has_names(&target.service, &target.handler));
+        }
+        Self(Cow::Owned(handlers))
     }
 }
 

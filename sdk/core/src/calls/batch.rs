@@ -13,11 +13,9 @@ use serde::de::DeserializeOwned;
 
 use super::outside::decoded;
 use super::tuples::for_each_tuple;
-use super::{
-    Accepted, BoxFuture, Client, OutgoingRequest, OutsideCaller, Request, Start, Transport, TransportError,
-    TypedHandlers,
-};
+use super::{Client, OutsideCaller, Request};
 use crate::error::{AnyError, CallError, HandlerError};
+use crate::transport::{Accepted, BoxFuture, OutgoingRequest, Start, Transport, TransportError, TypedHandlers};
 
 type RawResult = Result<Bytes, TransportError>;
 type UntypedItem = Request<OutsideCaller, (), AnyError>;

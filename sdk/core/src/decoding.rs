@@ -1,23 +1,20 @@
 //! Reports the errors and losses of the values that a rehearsal decodes.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use crate::json::losses::{Loss, LossKind};
+use crate::redact::{checking, for_report, is_checking};
 
 thread_local! {
     /// The first decoding error since [`first_undecoded`] began.
     static UNDECODED: RefCell<Option<String>> = const { RefCell::new(None) };
-    /// Whether this thread is inside [`decoding_losses`]. Every decoding reads it, so it has no destructor.
-    static FINDS_LOSSES: Cell<bool> = const { Cell::new(false) };
     static LOSSES: RefCell<BTreeSet<Loss>> = const { RefCell::new(BTreeSet::new()) };
 }
 
 /// Runs `work`, and also returns the losses of the arguments and results that it decodes. `work` must not panic.
 pub fn decoding_losses<T>(work: impl FnOnce() -> T) -> (T, BTreeSet<Loss>) {
-    FINDS_LOSSES.set(true);
-    let result = work();
-    FINDS_LOSSES.set(false);
+    let result = checking(work);
     (result, LOSSES.take())
 }
 
@@ -28,15 +25,10 @@ pub fn ignored_members<T>(work: impl FnOnce() -> T) -> (T, BTreeSet<String>) {
     (result, unread.map(|loss| loss.path.trim_start_matches('.').to_owned()).collect())
 }
 
-/// Returns whether this thread is inside [`decoding_losses`].
-pub(crate) fn is_checking() -> bool {
-    FINDS_LOSSES.get()
-}
-
 /// Calls `find` only inside [`decoding_losses`].
 #[inline]
 pub(crate) fn record_losses(json: &[u8], find: fn(&[u8]) -> BTreeSet<Loss>) {
-    if FINDS_LOSSES.get() && !json.is_empty() {
+    if is_checking() && !json.is_empty() {
         let found = find(json);
         LOSSES.with_borrow_mut(|losses| losses.extend(found));
     }
@@ -56,7 +48,7 @@ pub fn first_undecoded<T>(work: impl FnOnce() -> T) -> (T, Option<String>) {
 pub(crate) fn undecoded(error: &serde_json::Error) -> String {
     let reason = error.to_string();
     UNDECODED.with_borrow_mut(|first| {
-        first.get_or_insert_with(|| crate::redact::for_report(reason.clone()));
+        first.get_or_insert_with(|| for_report(reason.clone()));
     });
     reason
 }

@@ -11,12 +11,10 @@ use std::rc::Rc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::composition::VariantId;
-use super::members::{member_text, object_text};
-use super::{Composition, Encoding, is_same};
-use crate::attempt::scope;
-use crate::outline::{Member, Shape, derived_shape, sample_text};
-use crate::panics;
+use crate::json::members::{member_text, object_text};
+use crate::json::{Composition, Encoding, VariantId, is_same};
+use crate::shape::{Member, Shape, derived_shape, sample_text};
+use crate::{panics, polling};
 
 thread_local! {
     /// The proofs by the address of their function. Not every type is `'static`, so `TypeId` cannot identify it.
@@ -50,7 +48,7 @@ impl TypeProof {
         // A `Default` may encode the same type again.
         PROOFS.with_borrow_mut(|proofs| proofs.insert(key, Rc::default()));
         // User code may panic on a sample, which must not end the process.
-        let proved = panics::can_be_caught().then(|| scope::outside(|| catch_unwind(AssertUnwindSafe(prove)).ok()));
+        let proved = panics::can_be_caught().then(|| polling::outside(|| catch_unwind(AssertUnwindSafe(prove)).ok()));
         let proof = Rc::new(proved.flatten().unwrap_or_default());
         PROOFS.with_borrow_mut(|proofs| proofs.insert(key, Rc::clone(&proof)));
         proof

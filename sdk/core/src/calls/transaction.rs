@@ -15,8 +15,9 @@ use bytes::Bytes;
 pub use self::error::TransactionError;
 pub use self::last_part::last_part_key;
 pub use self::parts::TransactionParts;
-use super::{Accepted, BoxFuture, Caller, Client, OutsideCaller, Request, Start, TurnCaller, TypedHandlers};
+use super::{Caller, Client, OutsideCaller, Request, TurnCaller};
 use crate::error::AnyError;
+use crate::transport::{Accepted, BoxFuture, Start, TypedHandlers};
 use crate::turn::Turn;
 
 pub(crate) type ResultsDecoder<T> = fn(&Bytes) -> Result<T, TransactionError>;

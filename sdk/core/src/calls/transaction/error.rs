@@ -3,9 +3,9 @@
 use abide_model::protocol::Failure;
 use abide_model::transaction::position_in;
 
-use crate::client::TransportError;
-use crate::client::request::UNENCODABLE;
+use crate::calls::request::UNENCODABLE;
 use crate::error::{AnyError, CallError, ERROR_METADATA, HandlerError, IntoTerminal, OrTerminal, Terminal};
+use crate::transport::TransportError;
 
 /// The error of a transaction. `?` converts it into a [`Terminal`].
 ///

@@ -1,6 +1,15 @@
 //! The structure of the JSON that a type accepts. Nodes publish it, so its serialized form must stay readable.
 
+mod origin;
+mod probe;
+mod trace;
+
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+pub(crate) use self::origin::derived_name;
+pub(crate) use self::probe::sample_text;
+pub(crate) use self::trace::{derived_shape, saw_log, saw_map, shape_of};
 
 /// The JSON that a type accepts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,4 +96,26 @@ pub struct Member {
     pub is_required: bool,
     /// The value of the member, or the content of the variant.
     pub shape: Shape,
+}
+
+/// A type that is stored as JSON.
+#[derive(Clone, Copy, Debug)]
+pub struct ValueType(probe::Reader);
+
+impl ValueType {
+    pub(crate) fn of<T: DeserializeOwned>() -> Self {
+        Self(probe::read::<T>)
+    }
+
+    /// Returns the JSON that the type accepts.
+    #[must_use]
+    pub fn shape(&self) -> Shape {
+        trace::shape(self.0)
+    }
+
+    /// Returns the JSON that one member accepts, even in a struct with `flatten`.
+    #[must_use]
+    pub fn member_shape(self, name: &'static str) -> Shape {
+        trace::member_shape(self.0, name)
+    }
 }

@@ -1,0 +1,156 @@
+//! The description of a bound service: its kind, handlers and options.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use abide_model::command::{Access, Form, Priority};
+use abide_model::protocol::Failure;
+use bytes::Bytes;
+
+use crate::payload::Payload;
+use crate::retry::RetryPolicy;
+
+/// The encoded return value of a handler, or the failure that its caller receives.
+pub type HandlerResult = Result<Bytes, Failure>;
+
+/// The kind of a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Stateless handlers without a key.
+    Service,
+    /// Handlers with a key, and state per key.
+    Object,
+    /// An object whose `run` handler executes once per key, concurrently with its other handlers.
+    Workflow,
+}
+
+impl Kind {
+    /// Whether targets of this kind have a key.
+    #[must_use]
+    pub fn is_keyed(self) -> bool {
+        matches!(self, Self::Object | Self::Workflow)
+    }
+}
+
+/// At most `count` in any `per`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rate {
+    /// The number of requests, at least 1.
+    pub count: u32,
+    /// The length of the interval.
+    pub per: Duration,
+}
+
+/// Headers that authenticate a caller. [`Options::credentials`] selects those that a handler receives.
+pub const CREDENTIALS: [&str; 3] = abide_model::protocol::credentials::NAMES;
+
+/// The options of a service or handler. Handler options override service options, which override the node's settings.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Options {
+    /// The retry policy for failed attempts.
+    pub retry: Option<RetryPolicy>,
+    /// How long results are kept: of requests with an idempotency key, of sends, and of a workflow's `run`.
+    pub retention: Option<Duration>,
+    /// How long journals of completed invocations are kept.
+    pub journal_retention: Option<Duration>,
+    /// The time after its last change at which an object's state expires. It cannot be set per handler.
+    pub state_ttl: Option<Duration>,
+    /// The mailbox priority of exclusive invocations, unless the request sets one. Normal by
+    /// default.
+    pub priority: Option<Priority>,
+    /// Whether external requests may set their priority with the `x-abide-priority` header. Off by default, because any
+    /// client could skip the queue. Other handlers may always set it.
+    pub request_priority: Option<bool>,
+    /// The [`CREDENTIALS`] that the handler receives from HTTP requests, in lower case. The default is `authorization`
+    /// and `cookie`. They are stored with the request, so use an empty list for handlers that do not read them.
+    pub credentials: Option<&'static [&'static str]>,
+    /// Maximum concurrent flow attempts per node. Further ones wait.
+    pub concurrency: Option<u32>,
+    /// Maximum request rate per node. Further requests get 429.
+    pub rate: Option<Rate>,
+    /// As `rate`, for each key.
+    pub key_rate: Option<Rate>,
+    /// The idle time after which an attempt is asked to suspend. Deployments only; native flows use the node's
+    /// settings.
+    pub inactivity: Option<Duration>,
+    /// The time that an attempt may take to suspend before it is aborted. Deployments only.
+    pub abort: Option<Duration>,
+    /// Whether attempts fetch state on demand instead of receiving it at the start. Deployments only.
+    pub lazy_state: Option<bool>,
+    /// The author's annotations for tools. Handlers do not inherit them from their service.
+    ///
+    /// The key `abide.require` holds the option `require`. On a service, it applies to all handlers without their own.
+    /// The key `abide.authorize` marks the option `authorize`.
+    /// The key `abide.eager_steps` holds the option `eager_steps`, and is inherited like `abide.require`.
+    /// The key `abide.names` holds the later names of a renamed service or handler, separated by commas.
+    pub metadata: BTreeMap<String, String>,
+}
+
+impl Options {
+    /// Returns these options, with unset ones taken from `wider`.
+    #[must_use]
+    pub fn or(&self, wider: &Self) -> Self {
+        Self {
+            retry: self.retry.or(wider.retry),
+            retention: self.retention.or(wider.retention),
+            journal_retention: self.journal_retention.or(wider.journal_retention),
+            state_ttl: self.state_ttl.or(wider.state_ttl),
+            priority: self.priority.or(wider.priority),
+            request_priority: self.request_priority.or(wider.request_priority),
+            credentials: self.credentials.or(wider.credentials),
+            concurrency: self.concurrency.or(wider.concurrency),
+            rate: self.rate.or(wider.rate),
+            key_rate: self.key_rate.or(wider.key_rate),
+            inactivity: self.inactivity.or(wider.inactivity),
+            abort: self.abort.or(wider.abort),
+            lazy_state: self.lazy_state.or(wider.lazy_state),
+            metadata: self.metadata.clone(),
+        }
+    }
+}
+
+/// The description of a handler.
+#[derive(Clone, Debug, PartialEq)]
+pub struct HandlerDescriptor {
+    /// Its name in paths and journals; unique in its service. A renamed handler keeps its first name here.
+    pub name: String,
+    /// Whether the handler is exclusive or shared on its key.
+    pub access: Access,
+    /// Turn or flow.
+    pub form: Form,
+    /// The handler's own options. [`ServiceDescriptor::options_of`] returns the effective ones.
+    pub options: Options,
+    /// Whether the ingress may call it.
+    pub public: bool,
+    /// Its argument.
+    pub input: Payload,
+    /// Its result, when it succeeds.
+    pub output: Payload,
+    /// The documentation, in Markdown.
+    pub documentation: Option<String>,
+}
+
+/// The description of a service. The host identifies handlers by their index in `handlers`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ServiceDescriptor {
+    /// Its name in paths and journals; unique in a registry. A renamed service keeps its first name here.
+    pub name: String,
+    /// Whether it has keys.
+    pub kind: Kind,
+    /// The version of its code: flows finish on the version they started on. Empty for code without versions.
+    pub version: String,
+    /// The default options of the service's handlers.
+    pub options: Options,
+    /// Its handlers.
+    pub handlers: Vec<HandlerDescriptor>,
+    /// The documentation, in Markdown.
+    pub documentation: Option<String>,
+}
+
+impl ServiceDescriptor {
+    /// Returns the options of the handler at index `handler`, merged with those of the service.
+    #[must_use]
+    pub fn options_of(&self, handler: usize) -> Options {
+        self.handlers[handler].options.or(&self.options)
+    }
+}
