@@ -39,40 +39,6 @@ fn code_map_matches_dependency_graph() {
     assert!(missing.is_empty(), "the code map lacks {missing:?}");
 }
 
-/// Returns the crate's modules that a source file uses outside its tests.
-fn used_modules(source: &str) -> BTreeSet<String> {
-    let code = source.split("#[cfg(test)]").next().unwrap_or_default();
-    let lines = code.lines().map(|line| line.split("//").next().unwrap_or_default());
-    let named = lines.flat_map(|line| line.split("crate::").skip(1));
-    named.map(|rest| rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect()).collect()
-}
-
-#[test]
-fn engine_modules_respect_layers() {
-    let mut floors = BTreeMap::new();
-    for (floor, row) in table(&read("ARCHITECTURE.md"), "### Inside abide-engine").into_iter().enumerate() {
-        floors.extend(row[0].split(", ").map(|module| (module.to_owned(), floor)));
-    }
-    let mut seen = BTreeSet::new();
-    for file in tracked("cluster/engine/src") {
-        let parts: Vec<_> = file.trim_end_matches(".rs").split('/').skip(3).collect();
-        let module = parts[0];
-        if module == "lib" || parts.contains(&"tests") {
-            continue;
-        }
-        let floor = floors.get(module).unwrap_or_else(|| panic!("the floors lack `{module}`"));
-        // `config` and `delay` are re-exports of abide-config.
-        for used in
-            used_modules(&read(&file)).into_iter().filter(|used| ![module, "config", "delay"].contains(&&**used))
-        {
-            let below = floors.get(&used).unwrap_or_else(|| panic!("{file}: `crate::{used}` is on no floor"));
-            assert!(below < floor, "{file}: `{module}` uses `{used}`, which does not stand before it");
-        }
-        seen.insert(module.to_owned());
-    }
-    assert!(floors.keys().eq(&seen), "the floors have modules that are gone: {floors:?}, {seen:?}");
-}
-
 #[test]
 fn every_error_code_is_documented() {
     let text = read("ops/manual/src/reference/errors.md");

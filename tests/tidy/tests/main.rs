@@ -7,6 +7,7 @@ mod erasure;
 mod features;
 mod handler_options;
 mod levels;
+mod layers;
 mod log_targets;
 mod manual;
 mod messages;
