@@ -1,12 +1,14 @@
-//! Runs flows with eager steps under a random order of results, delayed commits, cancellations and crashes.
+//! Runs flows under a random order of results, delayed commits, cancellations and crashes.
 //! Replay must always match the journal, and the flow must end.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
+use abide::Handlers;
 use abide::host::{Attempt, Progress};
 use abide::prelude::*;
+use abide::service::Fields;
 use abide_model::protocol::{Code, NotificationId, NotificationResult, RawMessage, Value};
 use bytes::Bytes;
 
@@ -93,6 +95,30 @@ impl Storm {
     }
 }
 
+/// A storm beside promises, on state that was stored by other code.
+#[workflow]
+struct Gale {
+    #[serde(alias = "first")]
+    seen: Vec<String>,
+    lost: u32,
+}
+
+#[handlers]
+impl Gale {
+    async fn run(&mut self, cx: &mut Flow) -> Result<u32, Terminal> {
+        let (door, asleep) = (cx.promise::<u32>("door"), cx.sleep(Duration::from_millis(2)));
+        let opened = cx.join(cx.race(door, asleep), cx.promise("own").resolve(&7)).await;
+        self.lost += u32::from(matches!(opened.0, Either::Right(_)));
+        let again = cx.promise("own").resolve(&8).await;
+        let own = cx.join(cx.promise::<u32>("own"), cx.promise::<u32>("door").peek()).await;
+        self.seen.push(format!("{opened:?} {again:?} {own:?}"));
+        let result = storm(cx).await;
+        self.seen.push(format!("{result:?}"));
+        cx.promise::<u32>("end").reject(500, "over").await?;
+        Ok(self.lost)
+    }
+}
+
 struct Run {
     world: World,
     attempt: Attempt,
@@ -126,6 +152,11 @@ impl Run {
 
     fn outside(&mut self, seed: u64) {
         let value = |number: u32| NotificationResult::Value(Value { content: json(number) });
+        if chance(40) == 0 && !self.world.promises.contains_key("door") {
+            for (index, row) in self.world.complete_promise("door", Ok(json(3))) {
+                self.attempt.notify(index, row);
+            }
+        }
         let notified = match chance(8) {
             0 | 1 => self.world.fire(),
             2 | 3 if !self.unanswered.is_empty() => {
@@ -181,10 +212,26 @@ impl Run {
 }
 
 #[test]
+fn concurrent_operations_replay_in_random_orders() {
+    assert_replays::<Storm>("rage", &Fields::new(), 1_500);
+}
+
+#[test]
+fn promises_and_outdated_state_replay_in_random_orders() {
+    let stored = [("first", r#"["calm"]"#), ("gone", "1")].map(|(name, json)| (name.to_owned(), json.into()));
+    assert_replays::<Gale>("run", &stored.into(), 1_500);
+}
+
+#[test]
 fn eager_steps_replay_in_random_orders() {
-    for seed in 1..=400u64 {
+    assert_replays::<Storm>("rush", &Fields::new(), 400);
+}
+
+fn assert_replays<T: Handlers>(handler: &str, stored: &Fields, seeds: u64) {
+    for seed in 1..=seeds {
         CHANCE.set(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
-        let mut world = World::new::<Storm>("rush", Bytes::new());
+        let mut world = World::new::<T>(handler, Bytes::new());
+        world.state = stored.clone();
         let attempt = world.start();
         let mut run = Run { world, attempt, uncommitted: vec![], unanswered: vec![], cancelled: false, done: false };
         let mut steps = 0;
@@ -194,8 +241,11 @@ fn eager_steps_replay_in_random_orders() {
         }
         let outcome = run.world.outcome.clone();
         assert!(outcome.is_some(), "seed {seed}");
+        // A renamed field moves, and an unknown one stays.
+        assert_eq!(run.world.field("first"), None, "seed {seed}");
+        assert_eq!(run.world.state.get("gone"), stored.get("gone"), "seed {seed}");
         // The finished journal replays to the same end.
-        let mut again = World::new::<Storm>("rush", Bytes::new());
+        let mut again = World::new::<T>(handler, Bytes::new());
         again.state = run.world.state.clone();
         again.journal = run.world.journal.clone();
         let ended = again.run();

@@ -1,6 +1,4 @@
 //! Tests of the SDK without an engine.
-//!
-//! `tests/released/5a508b6` tests basic handlers, flows, versions and the HTTP client.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 extern crate abide_sdk as abide;
@@ -11,10 +9,16 @@ mod defaults;
 mod diagnostics;
 mod eager;
 mod encodings;
+mod flow;
 mod foreign;
-mod levels;
+mod handlers;
+#[cfg(feature = "http")]
+mod http;
 mod machine;
 mod non_finite;
+mod old_journals;
 mod random;
 mod settled;
 mod stored;
+mod versions;
+mod workflow;

@@ -10,8 +10,8 @@ use abide::service::Fields;
 use abide::{Handlers, Map, Registry};
 
 use crate::diagnostics::warnings_after;
-use crate::levels::signal;
 use crate::machine::{Ended, World, id, json};
+use crate::old_journals::signal;
 
 thread_local! {
     static DECODED_NAMES: Cell<u32> = const { Cell::new(0) };

@@ -35,6 +35,11 @@ pub struct World {
     sleeps: BTreeMap<(u64, u32), ()>,
     pub calls: Vec<Call>,
     pub sends: Vec<OneWayCall>,
+    pub signals: Vec<SendSignal>,
+    /// The completed promises of the workflow.
+    pub promises: BTreeMap<String, Result<Value, Failure>>,
+    /// The awaited promises, each with its completion id.
+    listeners: Vec<(String, u32)>,
     pub answer: Answer,
     /// Start a new attempt whenever one could be suspended.
     pub suspend: bool,
@@ -90,6 +95,9 @@ impl World {
             sleeps: BTreeMap::new(),
             calls: vec![],
             sends: vec![],
+            signals: vec![],
+            promises: BTreeMap::new(),
+            listeners: vec![],
             answer: |_| None,
             suspend: false,
             attempts: 0,
@@ -263,7 +271,57 @@ impl World {
                     ));
                     self.sends.push(send);
                 }
+                Code::SEND_SIGNAL => self.signals.push(message.decode().unwrap()),
+                Code::GET_PROMISE => {
+                    let get: PromiseCommand = message.decode().unwrap();
+                    self.listeners.push((get.key, get.result_completion_id));
+                    notifications.extend(self.notify_listeners());
+                }
+                Code::PEEK_PROMISE => {
+                    let peek: PromiseCommand = message.decode().unwrap();
+                    let result = self.promises.get(&peek.key).cloned().map(promised);
+                    let on = NotificationId::Completion(peek.result_completion_id);
+                    let result = result.unwrap_or(NotificationResult::Void(Void {}));
+                    notifications.push(self.notify(Code::PEEK_PROMISE_DONE, on, result));
+                }
+                Code::COMPLETE_PROMISE => {
+                    let complete: CompletePromise = message.decode().unwrap();
+                    let first = !self.promises.contains_key(&complete.key);
+                    let result = match complete.result.unwrap() {
+                        PromiseResult::Value(value) => Ok(value),
+                        PromiseResult::Failure(failure) => Err(failure),
+                    };
+                    let on = NotificationId::Completion(complete.result_completion_id);
+                    let answer = if first {
+                        NotificationResult::Void(Void {})
+                    } else {
+                        NotificationResult::Failure(Failure::new(409, "promise was already completed"))
+                    };
+                    notifications.push(self.notify(Code::COMPLETE_PROMISE_DONE, on, answer));
+                    self.promises.entry(complete.key).or_insert(result);
+                    notifications.extend(self.notify_listeners());
+                }
                 _ => {}
+            }
+        }
+        notifications
+    }
+
+    /// Completes a promise as another invocation would, and returns the notifications to deliver.
+    pub fn complete_promise(&mut self, name: &str, result: Result<Bytes, Failure>) -> Vec<(u32, JournalRow)> {
+        self.promises.insert(name.to_owned(), result.map(|content| Value { content }));
+        self.notify_listeners()
+    }
+
+    fn notify_listeners(&mut self) -> Vec<(u32, JournalRow)> {
+        let mut notifications = vec![];
+        for (name, completion) in std::mem::take(&mut self.listeners) {
+            match self.promises.get(&name).cloned() {
+                Some(result) => {
+                    let on = NotificationId::Completion(completion);
+                    notifications.push(self.notify(Code::GET_PROMISE_DONE, on, promised(result)));
+                }
+                None => self.listeners.push((name, completion)),
             }
         }
         notifications
@@ -276,5 +334,12 @@ impl World {
 
     pub fn field(&self, name: &str) -> Option<&str> {
         self.state.get(name).map(|value| std::str::from_utf8(value).unwrap())
+    }
+}
+
+fn promised(result: Result<Value, Failure>) -> NotificationResult {
+    match result {
+        Ok(value) => NotificationResult::Value(value),
+        Err(failure) => NotificationResult::Failure(failure),
     }
 }

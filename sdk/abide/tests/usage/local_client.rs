@@ -1,7 +1,5 @@
 //! The client of a node in the same process.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
-
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Instant;
@@ -59,7 +57,8 @@ impl Desk {
 
 async fn start(data: &Path) -> Running {
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let mut config = Config { data: data.join("node"), ..Config::default() };
+    let mut config = Config::default();
+config.data = data.join("node");
     config.ingress.addr = any_port;
     config.admin.addr = any_port;
     config.peer.addr = any_port;
@@ -137,7 +136,7 @@ async fn sends_wait_for_their_time() {
 }
 
 #[tokio::test]
-async fn a_call_that_waits_for_itself_is_told_so() {
+async fn call_that_waits_for_itself_fails() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
     let answer = tokio::time::timeout(Duration::from_secs(10), node.client().object::<Desk>("a").ask_itself().call());

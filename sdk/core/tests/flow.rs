@@ -1,18 +1,15 @@
 //! Flows against a small machine: rounds, replay after a crash at every flush, races, cancellation, state.
 
-#![allow(clippy::unwrap_used)]
-
-mod machine;
-
 use std::cell::{Cell, RefCell};
 
-use abide::attempt::Execution as _;
+use abide::host::Execution as _;
 use abide::prelude::*;
 use abide_model::command::Next;
 use abide_model::protocol::{Code, Failure, Input, Metadata, NotificationId, NotificationResult, RawMessage, Value};
 use abide_model::table::JournalRow;
 use bytes::Bytes;
-use machine::{Ended, World, id, json};
+
+use crate::machine::{Ended, World, id, json};
 
 thread_local! {
     static RAN: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
@@ -358,14 +355,14 @@ fn three_steps_are_four_rounds() {
 }
 
 #[test]
-fn a_step_waits_until_everything_before_it_is_durable() {
+fn step_waits_until_everything_before_it_is_durable() {
     let mut world = World::new::<Order>("three", Bytes::new());
     let mut attempt = world.start();
     let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
-    let abide::attempt::Progress::Pending { messages, waiting } = attempt.poll(&mut cx) else { panic!() };
+    let abide::host::Progress::Pending { messages, waiting } = attempt.poll(&mut cx) else { panic!() };
     assert_eq!((messages.len(), waiting), (2, None));
     for _ in 0..3 {
-        let abide::attempt::Progress::Pending { messages, waiting } = attempt.poll(&mut cx) else { panic!() };
+        let abide::host::Progress::Pending { messages, waiting } = attempt.poll(&mut cx) else { panic!() };
         assert_eq!((messages.len(), waiting), (0, None));
     }
     assert_eq!(take_ran(), ["step 1"]);
@@ -419,7 +416,7 @@ fn crash_at_every_flush_and_replay() {
 }
 
 #[test]
-fn everything_gives_what_it_should() {
+fn flow_with_every_operation_stores_its_results() {
     let mut world = answering("everything", json("tea"));
     world.state.insert("total".to_owned(), json(100));
     assert_eq!(world.run(), Ended::Done);
@@ -449,7 +446,7 @@ fn state_changes_are_journaled_before_the_operation_they_precede() {
 
 /// A message that went out and the change beside it stand or fall together, wherever the code is written.
 #[test]
-fn an_error_keeps_what_operations_followed() {
+fn error_keeps_what_operations_followed() {
     for (handler, total) in [("fails_in_a_helper", "4"), ("fails_after_a_message", "5"), ("fails_after_a_step", "1")] {
         let mut world = World::new::<Order>(handler, Bytes::new());
         assert_eq!(world.run(), Ended::Done);
@@ -463,7 +460,7 @@ fn an_error_keeps_what_operations_followed() {
 
 /// A refusal changed the state when the handler had asked for the time before.
 #[test]
-fn an_error_undoes_what_followed_the_last_wait() {
+fn error_undoes_what_followed_the_last_wait() {
     let mut world = World::new::<Order>("fails_after_the_time", Bytes::new());
     assert_eq!((world.run(), world.field("total")), (Ended::Done, None));
     assert!(world.outcome.as_ref().unwrap().is_err());
@@ -481,7 +478,7 @@ fn replay_sees_the_state_it_saw_first() {
 }
 
 #[test]
-fn a_shared_flow_keeps_what_it_read() {
+fn shared_flow_keeps_what_it_read() {
     let mut world = World::new::<Order>("shared_look", Bytes::new());
     world.state.insert("total".to_owned(), json(5));
     assert_eq!(world.run_crashing(1), Ended::Crashed);
@@ -493,16 +490,16 @@ fn a_shared_flow_keeps_what_it_read() {
 }
 
 #[test]
-fn a_race_is_won_by_what_came_first_also_on_replay() {
+fn race_is_won_by_what_came_first_also_on_replay() {
     let mut world = World::new::<Order>("racing", Bytes::new());
     let mut attempt = world.start();
     let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
-    let abide::attempt::Progress::Pending { messages, .. } = attempt.poll(&mut cx) else { panic!() };
+    let abide::host::Progress::Pending { messages, .. } = attempt.poll(&mut cx) else { panic!() };
     for (index, row) in world.apply(messages) {
         attempt.notify(index, row);
     }
     attempt.committed();
-    let abide::attempt::Progress::Pending { messages, waiting } = attempt.poll(&mut cx) else { panic!() };
+    let abide::host::Progress::Pending { messages, waiting } = attempt.poll(&mut cx) else { panic!() };
     assert!(messages.is_empty());
     let waiting = waiting.unwrap();
     assert_eq!((waiting.completions, waiting.signals), (vec![1, 3], vec![1]));
@@ -518,7 +515,7 @@ fn a_race_is_won_by_what_came_first_also_on_replay() {
 }
 
 #[test]
-fn a_step_that_lost_its_race_leaves_nothing_in_the_journal() {
+fn step_that_lost_its_race_leaves_nothing_in_the_journal() {
     take_ran();
     let mut world = World::new::<Order>("race_then_step", Bytes::new());
     let mut attempt = world.start();
@@ -595,12 +592,12 @@ fn cancellation_interrupts_is_passed_on_and_lets_the_handler_clean_up() {
 
 /// The cancellation enters the journal before the result of a step that had ended already.
 #[test]
-fn a_cancellation_that_overtakes_a_step_replays() {
+fn cancellation_that_overtakes_a_step_replays() {
     take_ran();
     let mut world = World::new::<Order>("cancellable", Bytes::new());
     let mut attempt = world.start();
     let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
-    let abide::attempt::Progress::Pending { messages, .. } = attempt.poll(&mut cx) else { panic!() };
+    let abide::host::Progress::Pending { messages, .. } = attempt.poll(&mut cx) else { panic!() };
     let (index, row) = world.cancel();
     attempt.notify(index, row);
     for (index, row) in world.apply(messages) {
@@ -627,11 +624,11 @@ fn a_cancellation_that_overtakes_a_step_replays() {
 
 /// After a cancellation the time of a wait never came to its end.
 #[test]
-fn a_cancelled_wait_still_ends_in_time() {
+fn cancelled_wait_still_ends_in_time() {
     let mut world = World::new::<Order>("cleans_up_in_time", Bytes::new());
     let mut attempt = world.start();
     let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
-    let abide::attempt::Progress::Pending { messages, .. } = attempt.poll(&mut cx) else { panic!() };
+    let abide::host::Progress::Pending { messages, .. } = attempt.poll(&mut cx) else { panic!() };
     let told = [vec![world.cancel()], world.apply(messages)].concat();
     told.into_iter().for_each(|(index, row)| attempt.notify(index, row));
     attempt.committed();
@@ -643,10 +640,12 @@ fn a_cancelled_wait_still_ends_in_time() {
 }
 
 #[test]
-fn a_changed_flow_is_refused_with_an_explanation() {
+fn changed_flow_is_refused_with_an_explanation() {
     let mut world = World::new::<Order>("three", Bytes::new());
     assert_eq!(world.run_crashing(1), Ended::Crashed);
     let mut other = World::new::<Order>("fails_late", Bytes::new());
+    // With all fields stored, the first command is the handler's own change and no default.
+    other.state = abide::encode_fields(&Order::default()).unwrap();
     other.journal = world.journal.clone();
     let Ended::Failed(failure, None) = other.run() else { panic!() };
     assert_eq!(failure.code, 570);
@@ -694,7 +693,7 @@ fn steps_retry_by_their_own_policy() {
 }
 
 #[test]
-fn a_terminal_step_failure_is_the_steps_result() {
+fn terminal_step_failure_is_the_steps_result() {
     let mut world = World::new::<Order>("terminal_step", Bytes::new());
     assert_eq!(world.run(), Ended::Done);
     let failure = world.outcome.unwrap().unwrap_err();
@@ -733,7 +732,7 @@ fn awakeables_carry_the_token_of_the_invocation() {
 }
 
 #[test]
-fn a_timeout_ends_the_wait() {
+fn timeout_ends_the_wait() {
     let mut world = World::new::<Order>("in_time", Bytes::new());
     assert_eq!(world.run(), Ended::Done);
     assert_eq!(world.outcome, Some(Ok(r#""timed out""#.to_owned())));
@@ -762,13 +761,13 @@ fn failures_of_calls_are_typed() {
 }
 
 #[test]
-fn a_cancellation_is_told_from_other_conflicts() {
+fn cancellation_differs_from_other_conflicts() {
     assert!(Terminal::cancelled().is_cancelled() && Terminal::new(409, "canceled").is_cancelled());
     assert!(!Terminal::new(409, "promise was already completed").is_cancelled());
 }
 
 #[test]
-fn a_wrong_argument_is_the_callers_failure() {
+fn wrong_argument_is_the_callers_failure() {
     let mut world = World::new::<Order>("everything", json(5));
     assert_eq!(world.run(), Ended::Done);
     let failure = world.outcome.unwrap().unwrap_err();
@@ -778,7 +777,7 @@ fn a_wrong_argument_is_the_callers_failure() {
 }
 
 #[test]
-fn a_panic_does_not_lose_the_step_before_it() {
+fn panic_does_not_lose_the_step_before_it() {
     let mut world = World::new::<Order>("panics_after_a_step", Bytes::new());
     let mut attempt = world.start();
     let caught = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
@@ -792,7 +791,7 @@ fn a_panic_does_not_lose_the_step_before_it() {
 }
 
 #[test]
-fn a_panic_leaves_the_thread_usable() {
+fn panic_leaves_the_thread_usable() {
     let mut world = World::new::<Order>("panics", Bytes::new());
     let mut attempt = world.start();
     let caught = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {

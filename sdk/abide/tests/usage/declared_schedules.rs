@@ -1,7 +1,5 @@
 //! Schedules that a program declares, and those that it changes.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
-
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::time::Instant;
@@ -31,7 +29,8 @@ fn schedule(name: &str, handler: &str) -> Schedule {
 
 async fn start(dir: &Path, schedules: impl IntoIterator<Item = Schedule>) -> Result<Running, StartError> {
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let mut config = Config { data: dir.join("data"), ..Config::default() };
+    let mut config = Config::default();
+config.data = dir.join("data");
     config.ingress.addr = any_port;
     config.admin.addr = any_port;
     config.peer.addr = any_port;
@@ -47,7 +46,7 @@ async fn names(node: &Running) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn what_is_declared_is_there_and_stays_as_an_operator_left_it() {
+async fn declared_schedule_keeps_the_changes_of_an_operator() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), [schedule("yearly", "add").paused(), schedule("yearly", "add")]).await.unwrap();
     assert_eq!(node.schedules().describe("yearly").await.unwrap().status(), "waiting", "the later one counts");
@@ -67,7 +66,7 @@ async fn what_is_declared_is_there_and_stays_as_an_operator_left_it() {
 
 /// The data directory is free again.
 #[tokio::test]
-async fn a_schedule_that_cannot_be_is_named_at_the_start() {
+async fn invalid_schedule_fails_the_start_with_its_name() {
     let dir = tempfile::tempdir().unwrap();
     let Err(refused) = start(dir.path(), [schedule("good", "add"), schedule("bad", "subtract")]).await else {
         panic!("it started")
@@ -80,7 +79,7 @@ async fn a_schedule_that_cannot_be_is_named_at_the_start() {
 }
 
 #[tokio::test]
-async fn a_program_changes_its_schedules() {
+async fn program_changes_its_schedules() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), []).await.unwrap();
     let schedules = node.schedules();

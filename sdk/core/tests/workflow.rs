@@ -1,16 +1,13 @@
 //! Workflows: what their handlers are, and promises against a small machine.
 
-#![allow(clippy::unwrap_used)]
-
-mod machine;
-
 use abide::Registry;
 use abide::prelude::*;
 use abide::service::Kind;
 use abide_model::command::{Access, Form};
 use abide_model::protocol::Failure;
 use bytes::Bytes;
-use machine::{Ended, World, json};
+
+use crate::machine::{Ended, World, json};
 
 /// Signs somebody up.
 #[workflow(retention = "7d")]
@@ -109,7 +106,7 @@ fn run_waits_for_a_promise_and_changes_state() {
 }
 
 #[test]
-fn a_crash_at_any_flush_changes_nothing() {
+fn crash_at_any_flush_changes_nothing() {
     for crash in 0..12 {
         let mut world = World::new::<Signup>("run", json("a@b.c"));
         world.suspend = crash % 2 == 0;
@@ -122,7 +119,7 @@ fn a_crash_at_any_flush_changes_nothing() {
 }
 
 #[test]
-fn the_first_completion_counts() {
+fn first_completion_counts() {
     let mut world = shared("click", json(1));
     assert_eq!(world.run(), Ended::Done);
     assert_eq!(
@@ -138,7 +135,7 @@ fn the_first_completion_counts() {
 }
 
 #[test]
-fn a_rejected_promise_fails_who_waits_for_it() {
+fn rejected_promise_fails_its_waiter() {
     let mut world = shared("give_up", json(0));
     assert_eq!(world.run(), Ended::Done);
     let mut run = World::new::<Signup>("run", json("x"));
@@ -149,7 +146,7 @@ fn a_rejected_promise_fails_who_waits_for_it() {
 }
 
 #[test]
-fn a_peek_tells_nothing_from_a_value_that_is_nothing() {
+fn peek_distinguishes_an_open_promise_from_a_unit_value() {
     let mut world = shared("look", json(0));
     assert_eq!(world.run(), Ended::Done);
     assert_eq!(world.outcome, Some(Ok("[null,null]".to_owned())));

@@ -1,15 +1,13 @@
 //! Versions: code of flows kept beside the current one, and state that outlives the struct it was stored by.
 
-#![allow(clippy::unwrap_used)]
-
-mod machine;
-
+use abide::host::{Instance, TurnStart};
 use abide::prelude::*;
-use abide::service::{Fields, Instance};
-use abide::{Executor, Registry, TurnStart};
+use abide::service::Fields;
+use abide::{Executor, Registry};
 use abide_model::protocol::Failure;
 use bytes::Bytes;
-use machine::{Ended, World, id, json};
+
+use crate::machine::{Ended, World, id, json};
 
 mod first {
     use super::*;
@@ -165,7 +163,7 @@ impl Account {
 }
 
 #[test]
-fn a_flow_finishes_on_the_code_it_started_on() {
+fn flow_finishes_on_the_code_it_started_on() {
     let mut world = World::new::<first::Account>("pay_out", json(30));
     world.state = stored();
     assert_eq!(world.run_crashing(1), Ended::Crashed);
@@ -182,7 +180,7 @@ fn a_flow_finishes_on_the_code_it_started_on() {
 }
 
 #[test]
-fn a_turn_brings_state_up_to_date() {
+fn turn_brings_state_up_to_date() {
     let registry = Registry::builder().bind::<first::Account>().build();
     let mut old = registry.get("Account").unwrap().instantiate(&Fields::new()).unwrap();
     assert_eq!(turn(old.as_mut(), 0, json("alice")), Ok(Bytes::new()));
@@ -198,7 +196,7 @@ fn a_turn_brings_state_up_to_date() {
 }
 
 #[test]
-fn a_flow_brings_state_up_to_date_with_its_first_change() {
+fn flow_brings_state_up_to_date_with_its_first_change() {
     for crash in 0..8 {
         let mut world = World::new::<Account>("pay_out", json(30));
         world.state = stored();
@@ -219,7 +217,7 @@ fn a_flow_brings_state_up_to_date_with_its_first_change() {
 }
 
 #[test]
-fn a_flow_that_began_on_the_former_struct_goes_on_with_the_new_one() {
+fn flow_that_began_on_the_former_struct_goes_on_with_the_new_one() {
     for (before, after) in (1..6).flat_map(|before| (0..6).map(move |after| (before, after))) {
         let mut world = World::new::<first::Account>("sell", Bytes::new());
         world.state = stored();
@@ -239,7 +237,7 @@ fn a_flow_that_began_on_the_former_struct_goes_on_with_the_new_one() {
 }
 
 #[test]
-fn a_flow_that_changes_nothing_leaves_stored_state_alone() {
+fn flow_that_changes_nothing_leaves_stored_state_alone() {
     let mut world = World::new::<Account>("wait", Bytes::new());
     world.state = stored();
     assert_eq!(world.run(), Ended::Done);

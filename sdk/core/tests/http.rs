@@ -1,7 +1,5 @@
 //! The HTTP transport against canned answers.
 
-#![allow(clippy::unwrap_used)]
-
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -65,7 +63,7 @@ fn block_on<F: Future>(future: F) -> F::Output {
 }
 
 #[test]
-fn a_call_names_service_key_and_handler() {
+fn call_names_service_key_and_handler() {
     let (client, served) = server("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n58");
     let request = client.object::<Account>("al/ice").withdraw(42).idempotency_key("tx-1").header("X-Trace", "t");
     let request = request.priority(Priority::Low).priority(Priority::High);
@@ -79,7 +77,7 @@ fn a_call_names_service_key_and_handler() {
 }
 
 #[test]
-fn the_handlers_own_error_comes_back_typed() {
+fn handlers_own_error_comes_back_typed() {
     let (client, _served) = server(
         "HTTP/1.1 500 Internal Server Error\r\nx-restate-error-source: invocation\r\nconnection: close\r\n\r\n\
          {\"code\":500,\"message\":\"overdrawn by 3\",\"source\":\"invocation\",\"metadata\":{\"abide-error\":\"{\\\"Overdrawn\\\":3}\"}}",
@@ -89,7 +87,7 @@ fn the_handlers_own_error_comes_back_typed() {
 }
 
 #[test]
-fn sends_tell_the_invocation() {
+fn send_returns_its_invocation() {
     let (client, served) = server(
         "HTTP/1.1 202 Accepted\r\ncontent-length: 87\r\n\r\n\
          {\"invocationId\":\"inv_1foAirY4KKzi66hZ0W3CZSmjggN04feGoK\",\"status\":\"PreviouslyAccepted\"}",
@@ -130,7 +128,7 @@ fn stopping_is_for_the_admin_api() {
 }
 
 #[test]
-fn a_start_at_a_time_is_a_delay_until_then() {
+fn start_at_a_time_is_a_delay_until_then() {
     let answer = "HTTP/1.1 202 Accepted\r\ncontent-length: 79\r\n\r\n\
          {\"invocationId\":\"inv_1foAirY4KKzi66hZ0W3CZSmjggN04feGoK\",\"status\":\"Accepted\"}  ";
     let (client, served) = server(answer);
@@ -146,7 +144,7 @@ fn a_start_at_a_time_is_a_delay_until_then() {
 }
 
 #[test]
-fn refusals_and_lost_answers_are_told_apart() {
+fn refusals_differ_from_lost_responses() {
     let call = |client: Client| block_on(client.object::<Account>("a").withdraw(1).idempotency_key("k").into_future());
     let (client, _served) = server("HTTP/1.1 429 Too Many\r\nretry-after: 2\r\ncontent-length: 0\r\n\r\n");
     let Err(CallError::Overloaded { retry_after, .. }) = call(client) else { panic!() };
@@ -164,13 +162,13 @@ fn refusals_and_lost_answers_are_told_apart() {
 }
 
 #[test]
-fn a_base_has_to_be_a_url() {
+fn base_has_to_be_a_url() {
     assert!(HttpTransport::new("localhost:8080").is_err());
     assert!(HttpTransport::new("http://localhost:8080/base/").is_ok());
 }
 
 #[tokio::test]
-async fn a_token_goes_with_every_request() {
+async fn token_goes_with_every_request() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let transport = HttpTransport::new(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
     assert!(transport.clone().token("two\nlines").is_err());

@@ -1,6 +1,4 @@
 //! The test world, tried on a bank.
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
-
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -107,7 +105,7 @@ fn bank() -> WorldBuilder {
 }
 
 #[abide::test(world = bank())]
-async fn a_month_passes_at_once(world: World) {
+async fn month_passes_at_once(world: World) {
     let began = Instant::now();
     let account = world.client().object::<Account>("alice");
     account.deposit(100).await.unwrap();
@@ -135,7 +133,7 @@ async fn awaiting_moves_the_time(world: World) -> Result<(), Box<dyn std::error:
 
 /// What an outsider gives as a name reaches a flow that calls it. It was tried again for an hour, while the key was held.
 #[abide::test(world = bank())]
-async fn a_flow_that_calls_nobody_fails_at_once(world: World) {
+async fn flow_that_calls_an_unbound_service_fails_at_once(world: World) {
     let account = world.client().object::<Account>("a");
     let begun = world.now();
     let refused = account.pay_out((String::new(), 5)).await.unwrap_err();
@@ -241,7 +239,7 @@ fn money_survives_a_bad_network_and_a_slow_disk() {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run() {
+fn same_seed_gives_the_same_run() {
     let run = |seed| {
         bank().seed(seed).run(async |world| {
             world.faults().lose_messages(0.3);
@@ -271,7 +269,7 @@ fn failure(test: impl FnOnce() + std::panic::UnwindSafe) -> String {
 }
 
 #[test]
-fn a_test_that_waits_in_vain_says_what_is_blocked() {
+fn blocked_test_names_the_blocked_work() {
     let text = failure(|| {
         bank().run(async |world| {
             world.client().object::<Account>("alice").wait_for_word().await.unwrap();
@@ -285,7 +283,7 @@ fn a_test_that_waits_in_vain_says_what_is_blocked() {
 }
 
 #[test]
-fn a_test_that_waits_for_endless_retries_says_so() {
+fn test_blocked_by_endless_retries_reports_them() {
     let text = failure(|| {
         bank().patience(200).run(async |world| {
             world.client().object::<Account>("alice").hope().await.unwrap();
@@ -295,7 +293,7 @@ fn a_test_that_waits_for_endless_retries_says_so() {
 }
 
 #[test]
-fn a_failing_assertion_stays_what_it_is() {
+fn failing_assertion_keeps_its_message() {
     let text = failure(|| {
         bank().run(async |world| {
             world.client().object::<Account>("alice").deposit(1).await.unwrap();
@@ -325,7 +323,7 @@ impl Careless {
 
 /// The bug that the tool is for: without a crash nobody notices.
 #[test]
-fn a_flow_that_is_not_deterministic_is_found() {
+fn flow_that_is_not_deterministic_is_found() {
     let text = failure(|| {
         crash_at_every_commit(
             || World::builder().bind::<Careless>().seed(1),
@@ -340,7 +338,7 @@ fn a_flow_that_is_not_deterministic_is_found() {
 
 /// Steps are executed at least once and recorded exactly once.
 #[test]
-fn a_step_may_run_twice_and_counts_once() {
+fn step_may_run_twice_and_counts_once() {
     let executed: Arc<Mutex<BTreeMap<String, u32>>> = Arc::default();
     let log = Arc::clone(&executed);
     let build = move || {
@@ -381,7 +379,7 @@ impl Printer {
 }
 
 #[abide::test(bind(Account), seed = 3, partitions = 1, crash_at_every_commit)]
-async fn the_attribute_takes_options(world: World) {
+async fn attribute_takes_options(world: World) {
     assert_eq!(world.seed(), 3);
     world.client().object::<Account>("alice").deposit(1).await.unwrap();
     assert_eq!(world.state::<Account>("alice").balance, 1);
@@ -389,7 +387,7 @@ async fn the_attribute_takes_options(world: World) {
 
 /// The figure of the guide. It is told, not asserted: machines do other things too.
 #[test]
-fn a_simple_test_says_how_long_it_takes() {
+fn simple_test_reports_its_duration() {
     let rounds = 20;
     let began = Instant::now();
     for _ in 0..rounds {

@@ -1,6 +1,4 @@
 //! A node as a part of a web program.
-#![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
-
 use abide::prelude::*;
 use abide::{Config, Server};
 use axum::Router;
@@ -54,9 +52,11 @@ async fn ask(router: &Router, path: &str, token: &str) -> (u16, String) {
 }
 
 #[tokio::test]
-async fn a_web_program_has_a_node_behind_its_own_middleware() {
+async fn node_in_a_web_program_runs_behind_its_middleware() {
     let dir = tempfile::tempdir().unwrap();
-    let mut config = Config { data: dir.path().join("data"), partitions: 1, ..Config::default() };
+    let mut config = Config::default();
+config.data = dir.path().join("data");
+config.partitions = 1;
     (config.ingress.addr, config.admin.addr) = ("127.0.0.1:0".parse().unwrap(), "127.0.0.1:0".parse().unwrap());
     config.peer.addr = "127.0.0.1:0".parse().unwrap();
     let node = Server::builder().bind::<Counter>().bind::<Ledger>().config(config).start().await.unwrap();

@@ -1,6 +1,4 @@
-//! What `#[object]`, `#[service]` and `#[handlers]` make of a type, run without a platform.
-
-#![allow(clippy::unwrap_used)]
+//! The code that `#[object]`, `#[service]` and `#[handlers]` generate, run without a node.
 
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
@@ -8,9 +6,10 @@ use std::task::{Context, Poll, Waker};
 use abide::client::{
     Accepted, AcceptedStatus, BoxFuture, OutgoingRequest, SignalResult, Start, Stop, Transport, TransportError,
 };
+use abide::host::TurnStart;
 use abide::prelude::*;
 use abide::service::{Fields, Kind, Options, Rate};
-use abide::{Registry, TurnStart, UnknownTarget};
+use abide::{Registry, UnknownTarget};
 use abide_model::command::{Access, Form};
 use abide_model::id::PartitionKey;
 use abide_model::protocol::{Failure, Metadata};
@@ -172,7 +171,7 @@ fn start() -> TurnStart {
 }
 
 #[test]
-fn descriptors_say_what_the_signatures_say() {
+fn descriptors_follow_the_signatures() {
     let registry = registry();
     let account = registry.get("bank.Account").unwrap().descriptor().clone();
     assert_eq!((account.kind, account.documentation.as_deref()), (Kind::Object, Some("Somebody's money.")));
@@ -198,7 +197,7 @@ fn descriptors_say_what_the_signatures_say() {
 }
 
 #[test]
-fn options_are_what_the_attributes_say() {
+fn options_follow_the_attributes() {
     let registry = Registry::builder().bind::<Session>().bind::<Mailer>().build();
     let session = registry.get("Session").unwrap().descriptor().clone();
     assert_eq!(session.version, "2026-11");
@@ -246,7 +245,7 @@ fn unknown_targets_name_what_is_missing() {
 }
 
 #[test]
-fn a_turn_changes_state_and_sends() {
+fn turn_changes_state_and_sends() {
     let (service, handler) = registry().handler("bank.Account", "withdraw").unwrap();
     let stored: Fields = [("balance".to_owned(), Bytes::from_static(b"100"))].into();
     let mut instance = service.instantiate(&stored).unwrap();
@@ -374,7 +373,7 @@ fn clients_are_typed() {
 }
 
 #[test]
-fn sends_say_when_they_start() {
+fn sends_carry_their_start_time() {
     let (client, transport) = client(Ok(Bytes::new()));
     let start_of = || transport.asked.lock().unwrap().pop().unwrap().start;
     now(client.object::<Account>("a").close().send()).unwrap();
@@ -426,7 +425,7 @@ fn invocations_are_signalled_and_stopped() {
 }
 
 #[test]
-fn a_request_with_an_idempotency_key_knows_its_invocation() {
+fn request_with_an_idempotency_key_knows_its_invocation() {
     let (client, _) = client(Ok(Bytes::new()));
     let request = client.object::<Account>("alice").withdraw(30);
     assert_eq!(request.invocation_id(), None);
