@@ -60,7 +60,6 @@ use crate::index::source::QuerySlot;
 use crate::retry::RetryPolicy;
 use crate::state::capture::capture_write;
 use crate::state::readers::{READERS, needs_other_code};
-use crate::state::rules::StateLevel;
 use monitor::StepMonitor;
 use replay::{AttemptFailure, Replay};
 
@@ -94,6 +93,55 @@ pub struct AttemptStart {
     pub idempotency_key: Option<String>,
     /// Accounts for the memory of these inputs until they are sent to a deployment.
     pub weight: Weight,
+    /// The source of the entries that follow those in `journal`.
+    pub stored: Option<StoredJournal>,
+    /// The source of the entries of maps and logs.
+    pub collections: Option<StoredCollections>,
+    /// The later versions of the object, for a shared flow.
+    pub latest: Option<LatestState>,
+    /// The source that answers the flow's queries.
+    pub queries: Option<Rc<QuerySlot>>,
+    /// The number that distinguishes the uses of `id`.
+    pub incarnation: u64,
+    /// The length of the journal whose results an earlier attempt has handled. See [`crate::is_replaying`].
+    pub handled_len: u32,
+    /// The failure of the last attempt. It carries the failure counts of its steps.
+    pub last_failure: Option<Failure>,
+    /// The handler's policy, which gives each failed step its own due time. Without it, a failed step ends the
+    /// attempt, as in a deployment.
+    pub retry: Option<RetryPolicy>,
+    /// The due times from earlier attempts. They need `retry`, and overrule the counts in `last_failure`.
+    pub retries: Option<Box<StepRetries>>,
+    /// The size past which `cx.save()` refuses to grow the state.
+    pub state_bytes_max: Option<u64>,
+}
+
+impl AttemptStart {
+    /// Returns the inputs of a first attempt without a key, state or limits.
+    #[must_use]
+    pub fn new(id: InvocationId, journal: Vec<JournalRow>, clock: Rc<dyn Clock>) -> Self {
+        Self {
+            id,
+            key: None,
+            shared: false,
+            fields: Fields::new(),
+            journal,
+            failures: 0,
+            clock,
+            idempotency_key: None,
+            weight: Weight::default(),
+            stored: None,
+            collections: None,
+            latest: None,
+            queries: None,
+            incarnation: 0,
+            handled_len: 0,
+            last_failure: None,
+            retry: None,
+            retries: None,
+            state_bytes_max: None,
+        }
+    }
 }
 
 /// The result of polling an attempt.
@@ -221,12 +269,6 @@ pub trait Execution {
         None
     }
 
-    /// Returns the shortest wait before the next attempt in milliseconds, if a step that failed this one has requested
-    /// it.
-    fn wait_min(&self) -> Option<u64> {
-        None
-    }
-
     /// Like [`Execution::poll`], and also detects futures that a suspension would lose. Returns `None` if the code
     /// does not run in this process.
     #[doc(hidden)]
@@ -265,26 +307,13 @@ impl Attempt {
     ///
     /// # Errors
     /// [`AttemptError`] when state or journal cannot be read.
-    pub fn start(start: AttemptStart, service: &Arc<dyn Executable>, handler: usize) -> Result<Self, AttemptError> {
-        Self::start_stored(start, None, None, service, handler)
-    }
-
-    /// Like [`Attempt::start`]. The entries after those in `start` are read from `stored`, and the entries of maps and
-    /// logs from `collections`.
-    ///
-    /// # Errors
-    /// [`AttemptError`] when state or journal cannot be read.
-    #[doc(hidden)]
-    pub fn start_stored(
-        start: AttemptStart,
-        stored: Option<StoredJournal>,
-        collections: Option<StoredCollections>,
-        service: &Arc<dyn Executable>,
-        handler: usize,
-    ) -> Result<Self, AttemptError> {
+    pub fn start(mut start: AttemptStart, service: &Arc<dyn Executable>, handler: usize) -> Result<Self, AttemptError> {
+        debug_assert!(start.retry.is_some() || start.retries.is_none(), "due times need a retry policy");
+        let collections = start.collections.take();
+        let latest = start.latest.take();
         let applied = (start.shared && start.key.is_some()).then(|| start.fields.clone());
         let migrated = start.fields.contains_key(READERS).then(|| start.fields.clone());
-        let (mut replay, input) = Replay::new(start, stored, service.descriptor().kind)?;
+        let (mut replay, input) = Replay::new(start, service.descriptor().kind)?;
         replay.service = Some(Arc::clone(service));
         replay.configure_steps(service.descriptor(), handler);
         // The object of a shared flow may gain collections, and its journal may refer to some that are gone.
@@ -303,75 +332,10 @@ impl Attempt {
         } else if let Some((fields, source)) = applied.zip(source) {
             replay.follow_collections(service, instance.as_ref(), fields, source);
         }
+        replay.set_latest_state(latest);
         let replay = Rc::new(RefCell::new(replay));
         let future = instance.flow(handler, Flow::new(Rc::clone(&replay)), input);
         Ok(Self { replay, future: Some(future) })
-    }
-
-    /// Continues the failure counts of steps from `previous`, the failure of the last attempt.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn retrying(self, previous: Option<&Failure>) -> Self {
-        if let Some(previous) = previous {
-            self.replay.borrow_mut().restore_failures(previous);
-        }
-        self
-    }
-
-    /// Sets the length of the journal whose results an earlier attempt has handled. See [`crate::is_replaying`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_handled_len(self, len: u32) -> Self {
-        self.replay.borrow_mut().set_handled_len(len);
-        self
-    }
-
-    /// Gives each failed step its own due time. `policy` is the handler's, and `earlier` overrules
-    /// [`Attempt::retrying`].
-    #[doc(hidden)]
-    pub fn schedule_retries(&mut self, policy: RetryPolicy, earlier: Option<Box<StepRetries>>) {
-        self.replay.borrow_mut().schedule_retries(policy, earlier);
-    }
-
-    /// Makes `cx.save()` refuse a state that grows past `bytes_max`. Builds before level 14 cannot replay that.
-    #[doc(hidden)]
-    #[inline]
-    pub fn limit_saves(&mut self, bytes_max: u64) {
-        self.replay.borrow_mut().limit_saves(bytes_max);
-    }
-
-    /// Sets the rules by which the flow stores its state.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_state_rules(self, rules: impl Into<StateLevel>) -> Self {
-        let rules = rules.into();
-        self.replay.borrow_mut().set_state_rules(rules);
-        self.replay.borrow_mut().set_permit_rules(rules);
-        self
-    }
-
-    /// Gives a shared flow the later versions of its object.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_latest_state(self, latest: Option<LatestState>) -> Self {
-        self.replay.borrow_mut().set_latest_state(latest);
-        self
-    }
-
-    /// Sets the number that distinguishes the uses of the invocation's id.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_incarnation(self, incarnation: u64) -> Self {
-        self.replay.borrow_mut().facts.incarnation = incarnation;
-        self
-    }
-
-    /// Sets the source that answers the flow's queries.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_queries(self, queries: Rc<QuerySlot>) -> Self {
-        self.replay.borrow_mut().facts.queries = Some(queries);
-        self
     }
 
     /// Rehearses the flow and checks `body` against the type of its awakeable number `signal`. Returns `None` if the
@@ -580,10 +544,6 @@ impl Execution for Attempt {
 
     fn step_failures(&self) -> Option<u32> {
         self.replay.borrow().reported_failures()
-    }
-
-    fn wait_min(&self) -> Option<u64> {
-        self.replay.borrow().reported_wait_min()
     }
 
     fn committed(&mut self) {

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use crate::json::losses::{Loss, LossKind};
+use crate::json::losses::Loss;
 use crate::redact::{checking, for_report, is_checking};
 
 thread_local! {
@@ -16,13 +16,6 @@ thread_local! {
 pub fn decoding_losses<T>(work: impl FnOnce() -> T) -> (T, BTreeSet<Loss>) {
     let result = checking(work);
     (result, LOSSES.take())
-}
-
-/// Like [`decoding_losses`], but returns only the paths of unread members.
-pub fn ignored_members<T>(work: impl FnOnce() -> T) -> (T, BTreeSet<String>) {
-    let (result, losses) = decoding_losses(work);
-    let unread = losses.iter().filter(|loss| loss.kind == LossKind::Unread);
-    (result, unread.map(|loss| loss.path.trim_start_matches('.').to_owned()).collect())
 }
 
 /// Calls `find` only inside [`decoding_losses`].

@@ -280,7 +280,6 @@ impl Flow {
     /// the value. Any other `.await` ends the flow with that error.
     /// The same holds, with code 413, if the state would grow past the cluster setting `state_bytes_max`, or the
     /// change exceeds a fixed size. [`crate::Map::revert`] and [`crate::Log::revert`] drop the changes of a collection.
-    /// Below feature level 14, these errors end the flow here too.
     pub fn save(&self) -> impl Future<Output = Result<(), Terminal>> + use<> {
         let replay = Rc::clone(&self.replay);
         replay.borrow_mut().begin_save();

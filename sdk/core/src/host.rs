@@ -19,7 +19,7 @@ pub use crate::attempt::{
 };
 pub use crate::changed_values::{ChangedValue, changed_values};
 pub use crate::collection::fit::{CollectionField, EntryFit, collection_fields};
-pub use crate::collection::inline::{inline_entries, needs_level_13};
+pub use crate::collection::inline::inline_entries;
 pub use crate::collection::page::STREAM_METADATA;
 pub use crate::collection::source::EntrySource;
 pub use crate::executable::{Executable, FlowFuture, Instance, Remote};
@@ -27,17 +27,16 @@ pub use crate::index::declaration::IndexDeclaration;
 pub use crate::index::source::{FlowIncarnation, QuerySlot, QuerySource};
 pub use crate::json::losses::{Loss, LossKind};
 pub use crate::redact::hiding_values;
-pub use crate::released::check_edit;
 pub use crate::remote_turn::{RemoteFailure, TurnResponse};
 pub use crate::replayed::note_abide_subscriber;
 pub use crate::state::baseline::Baseline;
-pub use crate::state::capture::{SavedState, default_fields, state_after_turn};
+pub use crate::state::capture::{SavedState, default_fields};
 pub use crate::state::edit::{StateEditError, validate_edit};
-pub use crate::state::fit::{StateComparison, StateFit, UnknownMember, compare_state, random_state_paths, state_fit};
+pub use crate::state::fit::{StateComparison, StateFit, compare_state, random_state_paths};
 pub use crate::state::layout::{MOVES, is_record};
+pub use crate::state::migration::migration;
 pub use crate::state::read_back::{ReadBack, Settlement};
 pub use crate::state::readers::{READERS, needs_other_code};
-pub use crate::state::rules::{StateLevel, StateRules};
 pub use crate::turn::{OutgoingSend, TurnCancel, TurnStart};
 pub use crate::wire::encode;
 
@@ -48,7 +47,7 @@ pub mod observer {
 
 /// The types and operations of handlers, and the losses of the values that they decode.
 pub mod outline {
-    pub use crate::decoding::{decoding_losses, first_undecoded, ignored_members};
+    pub use crate::decoding::{decoding_losses, first_undecoded};
     pub use crate::outline::{HandlerOutline, ServiceOutline};
     pub use crate::shape::{Member, Shape, ValueType};
 }

@@ -105,7 +105,6 @@ mod random;
 mod random_defaults;
 mod redact;
 mod registry;
-mod released;
 mod remote_turn;
 mod replayed;
 mod retry;
@@ -161,10 +160,10 @@ pub mod __private {
 
     // The command `abide` converts the keys of entries, and uses only the facade.
     pub use crate::collection::key::{
-        EntryKeyError, decode as decode_entry_key, from_json as entry_key_from_json, to_json as entry_key_json,
+        EntryKeyError, decode as decode_entry_key, encode as encode_entry_key, from_json as entry_key_from_json,
+        to_json as entry_key_json,
     };
     pub use crate::macro_support;
-    pub use crate::released::encode_entry_key;
 }
 
 /// Everything that handlers need.

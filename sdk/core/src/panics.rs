@@ -40,7 +40,7 @@ pub(crate) mod tests {
     use crate::executable::Executable;
     use crate::executor::{Executor, Handlers};
     use crate::fields::Fields;
-    use crate::host::{Baseline, StateLevel, is_record};
+    use crate::host::{Baseline, is_record};
     use crate::prelude::*;
     use crate::turn::TurnStart;
 
@@ -54,11 +54,11 @@ pub(crate) mod tests {
     }
 
     /// Runs the first handler, and returns the fields to store.
-    pub(crate) fn run_turn<T: Handlers>(stored: &Fields, level: StateLevel, argument: Bytes) -> Fields {
+    pub(crate) fn run_turn<T: Handlers>(stored: &Fields, argument: Bytes) -> Fields {
         let service = Executor::<T>::new();
         let mut instance = service.instantiate(stored).unwrap();
         let mut baseline = Baseline::default();
-        baseline.take(&service, &*instance, stored, level).unwrap();
+        baseline.take(&service, &*instance, stored).unwrap();
         let id = InvocationId { partition_key: PartitionKey(0), unique: 0 };
         let mut cx = Turn::new(TurnStart { id, key: None, headers: vec![], now: Millis(0), seed: 0 });
         instance.turn(0, &mut cx, argument).unwrap();
@@ -69,14 +69,10 @@ pub(crate) mod tests {
 
     /// Runs the first handler like a build that aborts, and returns the state.
     pub(crate) fn after_turn<T: Handlers>(stored: &Value) -> Value {
-        after_turn_at::<T>(stored, StateLevel::Level14)
-    }
-
-    pub(crate) fn after_turn_at<T: Handlers>(stored: &Value, level: StateLevel) -> Value {
         super::ABORTS.set(true);
         let stored: Fields =
             stored.as_object().unwrap().iter().map(|(name, value)| (name.clone(), value.to_string().into())).collect();
-        let fields = run_turn::<T>(&stored, level, Bytes::new()).into_iter().filter(|(name, _)| !is_record(name));
+        let fields = run_turn::<T>(&stored, Bytes::new()).into_iter().filter(|(name, _)| !is_record(name));
         fields.map(|(name, json)| (name, serde_json::from_slice::<Value>(&json).unwrap())).collect()
     }
 

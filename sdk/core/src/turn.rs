@@ -216,8 +216,6 @@ impl Turn {
     ///
     /// Sends and cancellations take effect in the handler's order. To cancel a delayed message, prefer
     /// [`Turn::cancel_timer`].
-    ///
-    /// During a cluster upgrade, this method has an effect only once all nodes run this version.
     pub fn cancel(&self, invocation: InvocationId) {
         let earlier_sends = self.sends.borrow().len();
         self.cancels.borrow_mut().push(TurnCancel { target: invocation, earlier_sends });

@@ -2,15 +2,12 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use abide::host::StateLevel;
 use abide::prelude::*;
 use abide::service::{Fields, StateError};
 use abide::{Entity, Executor, Handlers};
 use serde::{Deserialize, Serialize};
 
 use crate::machine::{Ended, World, json};
-
-pub(crate) const LEVELS: [StateLevel; 2] = [StateLevel::Level13, StateLevel::Level14];
 
 /// The credit of a customer from before credits were stored.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -131,33 +128,32 @@ fn flow_on(stored: &Fields, actions: &[Action]) -> World {
 }
 
 /// Replays the flow after each of its awaits.
-pub(crate) fn run_with_replays(world: &mut World, level: StateLevel) -> Ended {
+pub(crate) fn run_with_replays(world: &mut World) -> Ended {
     loop {
-        let mut attempt = world.start().with_state_rules(level);
-        match world.drive(&mut attempt, 1) {
+        match world.run_crashing(1) {
             Ended::Crashed => {}
             ended => return ended,
         }
     }
 }
 
-pub(crate) fn migrated<T: Handlers>(stored: &Fields, level: StateLevel) -> Result<Fields, StateError> {
+pub(crate) fn migrated<T: Handlers>(stored: &Fields) -> Result<Fields, StateError> {
     let mut fields = stored.clone();
-    for change in level.migration(&Executor::<T>::new(), stored)? {
+    for change in abide::host::migration(&Executor::<T>::new(), stored)? {
         fields.remove(&change.field);
         fields.extend(change.value.map(|value| (change.field, value)));
     }
     Ok(fields)
 }
 
-fn assert_all_flows_store_their_struct(grant: Grant, level: StateLevel) {
+fn assert_all_flows_store_their_struct(grant: Grant) {
     let all = [Action::Idle, Action::Visit, Action::ChangePlan, Action::Spend];
     for stored in old_states(grant) {
         for number in 0..all.len().pow(3) {
             let actions = [0, 1, 2].map(|place| all[number / all.len().pow(place) % all.len()]);
-            let case = format!("{actions:?} on {stored:?} at {level:?}");
+            let case = format!("{actions:?} on {stored:?}");
             let mut world = flow_on(&stored, &actions);
-            assert_eq!(run_with_replays(&mut world, level), Ended::Done, "{case}");
+            assert_eq!(run_with_replays(&mut world), Ended::Done, "{case}");
             let reloaded = Customer::load(&world.state).unwrap().summary();
             assert_eq!(world.outcome, Some(Ok(format!("{reloaded:?}"))), "{case}");
             assert_eq!(world.state.get("extra"), stored.get("extra"), "{case}");
@@ -167,33 +163,27 @@ fn assert_all_flows_store_their_struct(grant: Grant, level: StateLevel) {
 
 #[test]
 fn flow_of_any_three_actions_replays_and_stores_its_struct() {
-    for level in LEVELS {
-        assert_all_flows_store_their_struct(Grant::Fixed, level);
-    }
+    assert_all_flows_store_their_struct(Grant::Fixed);
 }
 
 #[test]
-fn flow_on_a_result_that_differs_at_each_load_replays_from_level_14() {
-    assert_all_flows_store_their_struct(Grant::Rising, StateLevel::Level14);
+fn flow_on_a_result_that_differs_at_each_load_replays() {
+    assert_all_flows_store_their_struct(Grant::Rising);
 }
 
 #[test]
 fn migration_of_a_finite_result_keeps_it_and_the_fields_that_depend_on_it() {
-    for level in LEVELS {
-        for stored in [Grant::Fixed, Grant::Rising].into_iter().flat_map(old_states) {
-            let fields = migrated::<Customer>(&stored, level).unwrap();
-            let terms = Customer::load(&fields).unwrap().terms;
-            assert!(terms.credit >= Some(100.0) && terms.is_early, "{stored:?} at {level:?}: {terms:?}");
-        }
+    for stored in [Grant::Fixed, Grant::Rising].into_iter().flat_map(old_states) {
+        let fields = migrated::<Customer>(&stored).unwrap();
+        let terms = Customer::load(&fields).unwrap().terms;
+        assert!(terms.credit >= Some(100.0) && terms.is_early, "{stored:?}: {terms:?}");
     }
 }
 
 #[test]
 fn migration_that_would_lose_an_infinite_result_is_refused() {
-    for level in LEVELS {
-        for stored in old_states(Grant::Unlimited) {
-            let error = migrated::<Customer>(&stored, level).unwrap_err();
-            assert_eq!(error.field.as_deref(), Some("credit"), "{stored:?} at {level:?}");
-        }
+    for stored in old_states(Grant::Unlimited) {
+        let error = migrated::<Customer>(&stored).unwrap_err();
+        assert_eq!(error.field.as_deref(), Some("credit"), "{stored:?}");
     }
 }

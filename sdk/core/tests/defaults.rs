@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use abide::host::{Execution as _, StateLevel};
+use abide::host::Execution as _;
 use abide::prelude::*;
 use abide::{Log, Map};
 use abide_model::protocol::{Code, NotificationId, NotificationResult, PlainCommand, RawMessage, SetState, Value};
@@ -231,8 +231,7 @@ fn only_random_defaults_add_an_entry_which_earlier_releases_read_as_a_gate() {
 #[test]
 fn random_default_that_json_cannot_set_is_a_mistake() {
     let mut world = World::new::<Kiosk>("print", json(json!({ "kind": "Voucher" })));
-    let mut attempt = world.start();
-    assert_eq!(world.drive(&mut attempt, u32::MAX), Ended::Done);
+    assert_eq!(world.run(), Ended::Done);
     assert!(attempt.take_mistake().unwrap().contains("PrintJob` has a random default"));
 }
 
@@ -270,8 +269,7 @@ fn migration_of_entries_stores_their_random_defaults() {
 
 fn idle_world() -> World {
     let mut world = World::new::<Kiosk>("idle", json(()));
-    let mut attempt = world.start().with_state_rules(StateLevel::Level14);
-    assert_eq!(world.drive(&mut attempt, u32::MAX), Ended::Done);
+    assert_eq!(world.run(), Ended::Done);
     world
 }
 
@@ -298,5 +296,5 @@ fn journal_in_which_an_idle_flow_stored_defaults_replays() {
     let output = world.journal.pop().unwrap();
     world.apply(vec![RawMessage::new(Code::SET_STATE, &default), output.message()]);
     world.state.clear();
-    assert_eq!(world.start().with_state_rules(StateLevel::Level14).rehearse(), Ok(()));
+    assert_eq!(world.start().rehearse(), Ok(()));
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, Once};
 use abide::__private::macro_support::{self, Bytes};
 use abide::Registry;
 use abide::host::outline::decoding_losses;
-use abide::host::{Baseline, Executable, StateLevel};
+use abide::host::{Baseline, Executable};
 use abide::prelude::*;
 use abide::service::Fields;
 use tracing::{Event, Level, Metadata, Subscriber, span};
@@ -102,7 +102,7 @@ fn write_that_drops_an_unknown_member_warns_once() {
     for (lines, expected) in [(r#"[{"count":1},{"count":3}]"#, 0), (r#"[{"count":3},{"count":2}]"#, 1), ("[]", 1)] {
         let instance = service.instantiate(&before).unwrap();
         let mut baseline = Baseline::default();
-        baseline.take(&*service, &*instance, &before, StateLevel::Level14).unwrap();
+        baseline.take(&*service, &*instance, &before).unwrap();
         let write = || drop(baseline.write(&*service, &before, stored("lines", lines)));
         assert_eq!(warnings_after("Basket", write), expected, "{lines}");
     }

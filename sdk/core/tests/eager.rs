@@ -108,6 +108,13 @@ fn world(handler: &str, input: Bytes) -> World {
     World::new::<Sprint>(handler, input)
 }
 
+/// Returns a flow whose save writes nothing. A save of a new object would store its defaults, which takes a commit.
+fn saving_world() -> World {
+    let mut world = world("around", json("save"));
+    world.state.insert("laps".to_owned(), json(0));
+    world
+}
+
 #[track_caller]
 fn poll_pending(attempt: &mut Attempt) -> Vec<RawMessage> {
     match attempt.poll(&mut Context::from_waker(Waker::noop())) {
@@ -150,13 +157,13 @@ fn step_after_another_event_waits_for_the_commit() {
 
 #[test]
 fn steps_after_a_wait_are_eager_again() {
-    let mut world = world("around", json("save"));
+    let mut world = saving_world();
     assert_eq!((world.run(), world.rounds), (Ended::Done, 3));
 }
 
 #[test]
 fn cancellation_after_a_crash_interrupts_the_step_after_a_save() {
-    let mut world = world("around", json("save"));
+    let mut world = saving_world();
     assert_eq!(world.run_crashing(1), Ended::Crashed);
     assert_eq!(RAN.take(), "abc");
     world.cancel();

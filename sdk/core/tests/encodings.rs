@@ -4,7 +4,7 @@ use std::any::type_name;
 use std::cell::{Cell, RefCell};
 
 use abide::Registry;
-use abide::host::{Baseline, StateLevel};
+use abide::host::Baseline;
 use abide::prelude::*;
 use abide::service::Fields;
 use serde::ser::{SerializeStruct as _, Serializer};
@@ -100,7 +100,7 @@ fn first_turn_encodes_a_large_field_only_when_it_has_changed() {
         let changed = service.instantiate(&freighter(1, weight)).unwrap();
         assert_counts(encodings, 1, || {
             let mut baseline = Baseline::default();
-            baseline.take(&*service, &*service.instantiate(&before).unwrap(), &before, StateLevel::Level14).unwrap();
+            baseline.take(&*service, &*service.instantiate(&before).unwrap(), &before).unwrap();
             let saved = baseline.save(&*service, &*changed, &before, &mut None, Default::default);
             assert_eq!(saved.unwrap().unwrap().fields, freighter(1, weight));
         });
@@ -112,7 +112,7 @@ fn turns_that_keep_changing_a_large_field_stop_comparing_it() {
     let service = Registry::builder().bind::<Freighter>().build().get("Freighter").unwrap();
     let mut stored = freighter(0, "null");
     let mut baseline = Baseline::default();
-    baseline.take(&*service, &*service.instantiate(&stored).unwrap(), &stored, StateLevel::Level14).unwrap();
+    baseline.take(&*service, &*service.instantiate(&stored).unwrap(), &stored).unwrap();
     let comparisons = ["1", "2", "3", "4", "4", "4"].map(|weight| {
         let changed = service.instantiate(&freighter(0, weight)).unwrap();
         COMPARISONS.set(0);

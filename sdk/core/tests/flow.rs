@@ -2,7 +2,6 @@
 
 use std::cell::{Cell, RefCell};
 
-use abide::host::Execution as _;
 use abide::prelude::*;
 use abide_model::command::Next;
 use abide_model::protocol::{Code, Failure, Input, Metadata, NotificationId, NotificationResult, RawMessage, Value};
@@ -435,7 +434,9 @@ fn state_changes_are_journaled_before_the_operation_they_precede() {
     assert_eq!((world.run(), world.field("total")), (Ended::Done, Some("1")));
     let mut world = World::new::<Order>("fails_late", Bytes::new());
     assert_eq!(world.run(), Ended::Done);
-    assert_eq!(world.entries(), ["Input", "GetEagerState", "SetState", "Sleep", "SleepCompletion", "Output"]);
+    // The first write also stores the defaults of the two other fields.
+    let entries = ["Input", "SetState", "SetState", "GetEagerState", "SetState", "Sleep", "SleepCompletion", "Output"];
+    assert_eq!(world.entries(), entries);
     // The error drops changes made after the last `.await`.
     assert_eq!(world.field("total"), Some("1"));
     let failure = world.outcome.unwrap().unwrap_err();
@@ -458,7 +459,7 @@ fn error_keeps_what_operations_followed() {
     assert_eq!((world.run(), world.field("total")), (Ended::Done, Some("1")));
 }
 
-/// A refusal changed the state when the handler had asked for the time before.
+/// `cx.now` is no wait, so it does not make a later change durable.
 #[test]
 fn error_undoes_what_followed_the_last_wait() {
     let mut world = World::new::<Order>("fails_after_the_time", Bytes::new());
@@ -622,7 +623,7 @@ fn cancellation_that_overtakes_a_step_replays() {
     assert!(take_ran().is_empty());
 }
 
-/// After a cancellation the time of a wait never came to its end.
+/// A timeout still expires after a cancellation.
 #[test]
 fn cancelled_wait_still_ends_in_time() {
     let mut world = World::new::<Order>("cleans_up_in_time", Bytes::new());

@@ -293,7 +293,7 @@ fn services_are_made_by_default_or_by_a_function() {
     assert_eq!(run("Database", b""), Ok(Bytes::from_static(br#""main""#)));
 }
 
-/// Answers everything with one answer and remembers what it was asked.
+/// Gives every request the same response, and records the requests.
 struct Canned {
     answer: Result<Bytes, TransportError>,
     asked: Mutex<Vec<OutgoingRequest>>,

@@ -35,7 +35,7 @@ impl Account {
     }
 }
 
-/// Answers one request; gives back what was asked.
+/// Answers one request, and returns its text.
 fn server(answer: &'static str) -> (Client, JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let base = format!("http://{}", listener.local_addr().unwrap());

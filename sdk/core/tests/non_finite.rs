@@ -3,13 +3,13 @@
 use std::fmt::Debug;
 use std::hash::{BuildHasher, RandomState};
 
-use abide::host::{Baseline, Executable, StateLevel, TurnStart};
+use abide::host::{Baseline, Executable, TurnStart};
 use abide::prelude::*;
 use abide::service::Fields;
 use abide::{Entity, Executor, Handlers};
 use abide_model::command::Next;
 
-use crate::conversions::{LEVELS, migrated, run_with_replays};
+use crate::conversions::{migrated, run_with_replays};
 use crate::machine::{Ended, World, id, json};
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -62,46 +62,44 @@ macro_rules! subject {
     };
 }
 
-fn after_turn<T: Subject>(stored: &Fields, change: Change, level: StateLevel) -> Option<Fields> {
+fn after_turn<T: Subject>(stored: &Fields, change: Change) -> Option<Fields> {
     let service = Executor::<T>::new();
     let mut instance = service.instantiate(stored).unwrap();
     let mut baseline = Baseline::default();
-    baseline.take(&service, &*instance, stored, level).unwrap();
+    baseline.take(&service, &*instance, stored).unwrap();
     let mut cx = Turn::new(TurnStart { id: id(), key: None, headers: vec![], now: Millis(0), seed: 0 });
     instance.turn(0, &mut cx, json(change)).unwrap();
     let saved = baseline.save(&service, &*instance, stored, &mut None, Default::default).unwrap();
     saved.ok().map(|saved| saved.fields)
 }
 
-fn after_flow<T: Subject>(stored: &Fields, change: Change, level: StateLevel) -> Option<Fields> {
+fn after_flow<T: Subject>(stored: &Fields, change: Change) -> Option<Fields> {
     let mut world = World::new::<T>("flow", json(change));
     world.state = stored.clone();
-    match run_with_replays(&mut world, level) {
+    match run_with_replays(&mut world) {
         Ended::Done => Some(world.state),
         Ended::Failed(_, Some(Next::Fail(_))) if world.state == *stored => None,
-        ended => panic!("{change:?} at {level:?}: {ended:?}"),
+        ended => panic!("{change:?}: {ended:?}"),
     }
 }
 
 /// Makes each kind of write twice.
 fn assert_stored_unless_refused<T: Subject>(stored: &[(&str, &'static str)], refused: &[Write]) {
     let stored: Fields = stored.iter().map(|&(name, json)| (name.to_owned(), json.into())).collect();
-    for level in LEVELS {
-        for write in CHANGES.map(Write::Turn).into_iter().chain(CHANGES.map(Write::Flow)).chain([Write::Migration]) {
-            let twice = |once: &dyn Fn(&Fields) -> Option<Fields>| once(&stored).map(|next| once(&next).unwrap());
-            let written = match write {
-                Write::Turn(change) => twice(&|fields| after_turn::<T>(fields, change, level)),
-                Write::Flow(change) => after_flow::<T>(&stored, change, level),
-                Write::Migration => twice(&|fields| migrated::<T>(fields, level).ok()),
-            };
-            let mut expected = T::load(&stored).unwrap();
-            if let Write::Turn(change) | Write::Flow(change) = write {
-                expected.apply(change);
-                expected.apply(change);
-            }
-            let loaded = written.map(|fields| format!("{:?}", T::load(&fields).unwrap()));
-            assert_eq!(loaded, (!refused.contains(&write)).then(|| format!("{expected:?}")), "{write:?} at {level:?}");
+    for write in CHANGES.map(Write::Turn).into_iter().chain(CHANGES.map(Write::Flow)).chain([Write::Migration]) {
+        let twice = |once: &dyn Fn(&Fields) -> Option<Fields>| once(&stored).map(|next| once(&next).unwrap());
+        let written = match write {
+            Write::Turn(change) => twice(&|fields| after_turn::<T>(fields, change)),
+            Write::Flow(change) => after_flow::<T>(&stored, change),
+            Write::Migration => twice(&|fields| migrated::<T>(fields).ok()),
+        };
+        let mut expected = T::load(&stored).unwrap();
+        if let Write::Turn(change) | Write::Flow(change) = write {
+            expected.apply(change);
+            expected.apply(change);
         }
+        let loaded = written.map(|fields| format!("{:?}", T::load(&fields).unwrap()));
+        assert_eq!(loaded, (!refused.contains(&write)).then(|| format!("{expected:?}")), "{write:?}");
     }
 }
 
@@ -244,11 +242,9 @@ subject!(Contract, |contract| contract.limit = 5.0);
 #[test]
 fn infinity_from_a_missing_field_stays_until_it_is_replaced() {
     let stored = Fields::from([("visits".to_owned(), json(1))]);
-    for level in LEVELS {
-        for (change, limit) in [(Change::Unrelated, "inf"), (Change::Related, "5")] {
-            let written = after_flow::<Contract>(&stored, change, level).unwrap();
-            assert_eq!(Contract::load(&written).unwrap().limit.to_string(), limit, "{level:?}");
-        }
+    for (change, limit) in [(Change::Unrelated, "inf"), (Change::Related, "5")] {
+        let written = after_flow::<Contract>(&stored, change).unwrap();
+        assert_eq!(Contract::load(&written).unwrap().limit.to_string(), limit);
     }
 }
 
@@ -278,7 +274,7 @@ subject!(Station, |station| station.statistics.count += 1);
 #[test]
 fn random_default_beside_an_infinite_one_is_stored() {
     let stored = Fields::from([("statistics".to_owned(), "{}".into())]);
-    let written = after_flow::<Station>(&stored, Change::Unrelated, StateLevel::Level14).unwrap();
+    let written = after_flow::<Station>(&stored, Change::Unrelated).unwrap();
     assert!(written.contains_key("serial"), "{written:?}");
     assert!(Station::load(&written).unwrap().statistics.min.is_infinite());
 }

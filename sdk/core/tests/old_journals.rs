@@ -1,22 +1,58 @@
-//! Flows whose journal an earlier release has written, or may still replay.
+//! Flows whose journal an earlier release has written, and values that a flow refuses.
 
 use std::cell::Cell;
 use std::cmp::Reverse;
 
-use abide::host::{StateLevel, StateRules};
+use abide::host::is_record;
 use abide::prelude::*;
 use abide::{Limit, Log, Map};
 use abide_model::command::Next;
+use abide_model::permit::PermitRequest;
 use abide_model::protocol::{
-    Code, NotificationId, NotificationResult, RawMessage, SetState, StateKeyCommand, Value, Void,
+    AwakeableResult, Code, CompleteAwakeable, EagerStateResult, GetEagerState, NotificationId, NotificationResult,
+    RawMessage, SetState, StateKeyCommand, Value, Void,
 };
+use abide_model::restart::DEFAULT_ENTRY;
 use abide_model::table::JournalRow;
 
 use crate::machine::{Ended, World, json};
 
-fn run(world: &mut World, rules: impl Into<StateLevel>) -> Ended {
-    let mut attempt = world.start().with_state_rules(rules);
-    world.drive(&mut attempt, u32::MAX)
+/// Replaces the first entry with this code.
+fn rewrite(world: &mut World, code: Code, change: impl FnOnce(RawMessage) -> RawMessage) {
+    let row = world.journal.iter_mut().find(|row| row.message().code == code).unwrap();
+    *row = JournalRow::new(change(row.message()), Millis(0));
+}
+
+/// Runs a flow, and gives its journal the form of level 13. That level wrote neither defaults nor records, and
+/// read a missing field as absent.
+fn run_as_level_13(world: &mut World) -> Ended {
+    let before = world.state.clone();
+    let ended = world.run();
+    let is_own = |key: &[u8]| !is_record(str::from_utf8(key).unwrap());
+    for row in std::mem::take(&mut world.journal) {
+        let message = row.message();
+        match message.code {
+            Code::SET_STATE => {
+                let write: SetState = message.decode().unwrap();
+                if write.name != DEFAULT_ENTRY && is_own(&write.key) {
+                    world.journal.push(row);
+                } else {
+                    world.state.remove(str::from_utf8(&write.key).unwrap());
+                }
+            }
+            Code::GET_EAGER_STATE => {
+                let mut read: GetEagerState = message.decode().unwrap();
+                if !before.contains_key(str::from_utf8(&read.key).unwrap()) {
+                    read.result = Some(EagerStateResult::Void(Void {}));
+                }
+                if is_own(&read.key) {
+                    world.journal.push(JournalRow::new(RawMessage::new(message.code, &read), Millis(0)));
+                }
+            }
+            _ => world.journal.push(row),
+        }
+    }
+    ended
 }
 
 #[object]
@@ -35,13 +71,15 @@ impl Board {
 }
 
 #[test]
-fn range_in_a_flow_is_sorted_and_journals_its_gate_only_from_level_13() {
-    for (rules, first, has_gate) in [(StateRules::BeforeLevel13, "1", false), (StateRules::Level13, "2", true)] {
-        let mut world = World::new::<Board>("first", json(()));
-        assert_eq!(run(&mut world, rules), Ended::Done);
-        assert_eq!(world.entries().contains(&Code::GATE.name()), has_gate);
-        assert_eq!(world.outcome, Some(Ok(first.to_owned())));
-    }
+fn range_is_sorted_unless_the_journal_lacks_its_gate() {
+    let mut world = World::new::<Board>("first", json(()));
+    assert_eq!(world.run(), Ended::Done);
+    assert!(world.entries().contains(&Code::GATE.name()));
+    assert_eq!(world.outcome, Some(Ok("2".to_owned())));
+
+    world.journal.retain(|row| ![Code::GATE, Code::OUTPUT].contains(&row.message().code));
+    assert_eq!(world.run(), Ended::Done);
+    assert_eq!(world.outcome, Some(Ok("1".to_owned())));
 }
 
 const STANDARD: Limit = Limit::concurrency("standard", 1);
@@ -91,14 +129,17 @@ impl Desk {
 
 /// From level 13 on, the same journal means that a release has renamed the limit.
 #[test]
-fn grant_of_another_limit_counts_for_a_limit_of_zero_only_from_level_13() {
-    for (rules, is_premium) in [(StateRules::BeforeLevel13, "false"), (StateRules::Level13, "true")] {
+fn grant_of_another_limit_counts_for_a_limit_of_zero_only_if_its_request_allows_zero() {
+    for allows_zero in [false, true] {
         let mut world = World::new::<Desk>("standard", json(()));
-        assert!(matches!(run(&mut world, rules), Ended::Waiting(_)));
+        assert!(matches!(world.run(), Ended::Waiting(_)));
+        rewrite(&mut world, Code::ACQUIRE, |request| {
+            RawMessage::new(Code::ACQUIRE, &PermitRequest { allows_zero, ..request.decode().unwrap() })
+        });
         world.notify(Code::ACQUIRED, NotificationId::Completion(1), NotificationResult::Void(Void {}));
         world.deploy::<Desk>("best");
-        assert_eq!(run(&mut world, StateRules::Level13), Ended::Done);
-        assert_eq!(world.outcome, Some(Ok(is_premium.to_owned())));
+        assert_eq!(world.run(), Ended::Done);
+        assert_eq!(world.outcome, Some(Ok(allows_zero.to_string())));
     }
 }
 
@@ -204,47 +245,40 @@ pub(crate) fn signal(world: &mut World, name: &str) {
 }
 
 #[test]
-fn refused_save_lets_the_flow_continue_only_from_level_14() {
+fn refused_save_lets_the_flow_continue() {
     for handler in ["correct_field", "skip_entry"] {
         let mut world = World::new::<Gauge>(handler, json(()));
-        assert!(matches!(run(&mut world, StateLevel::Level13), Ended::Failed(_, Some(Next::Fail(true)))));
-        assert!(!world.entries().contains(&Code::RUN.name()));
-
-        let mut world = World::new::<Gauge>(handler, json(()));
-        run(&mut world, StateLevel::Level14);
+        world.run();
         assert_eq!(world.outcome, Some(Ok("true".to_owned())));
     }
 }
 
 #[test]
-fn sent_nan_at_level_13_is_refused() {
+fn sent_nan_is_refused() {
     let mut world = World::new::<Gauge>("send_nan", json(()));
-    run(&mut world, StateLevel::Level13);
+    world.run();
     assert_eq!(world.outcome, Some(Ok("true".to_owned())));
 }
 
 #[test]
-fn sent_deep_value_is_refused_from_level_14_and_replays_at_both_levels() {
-    for replay_level in [StateLevel::Level13, StateLevel::Level14] {
-        let mut world = World::new::<Gauge>("send_deep_values", json(()));
-        for (level, name) in [(StateLevel::Level13, "first"), (StateLevel::Level14, "second")] {
-            assert!(matches!(run(&mut world, level), Ended::Waiting(_)));
-            signal(&mut world, name);
-        }
-        assert_eq!(run(&mut world, replay_level), Ended::Done);
-        assert_eq!(world.outcome, Some(Ok("[false,true]".to_owned())));
-    }
+fn sent_deep_value_replays_and_a_new_one_is_refused() {
+    let mut world = after_sent_deep_value("send_deep_values");
+    signal(&mut world, "first");
+    assert!(matches!(world.run(), Ended::Waiting(_)));
+    signal(&mut world, "second");
+    assert_eq!(world.run(), Ended::Done);
+    assert_eq!(world.outcome, Some(Ok("[false,true]".to_owned())));
 }
 
 #[test]
 fn journal_without_a_write_replays_only_if_both_values_are_omitted() {
     for (count, outcome) in [(1, Some(Ok("1".to_owned()))), (2, None)] {
         let mut world = World::new::<Gauge>("count_errors", json(count));
-        assert!(matches!(run(&mut world, StateLevel::Level13), Ended::Waiting(_)));
+        assert!(matches!(run_as_level_13(&mut world), Ended::Waiting(_)));
         forget_errors(&mut world);
         for name in ["more", "end"] {
             signal(&mut world, name);
-            run(&mut world, StateLevel::Level14);
+            world.run();
         }
         assert_eq!(world.state.get("errors"), outcome.as_ref().map(|_| json(1)).as_ref());
         assert_eq!(world.outcome, outcome);
@@ -254,11 +288,11 @@ fn journal_without_a_write_replays_only_if_both_values_are_omitted() {
 /// Runs a flow that fails, and replays its journal up to the first entry `end`.
 fn replay_without_errors(handler: &str, end: Code) -> World {
     let mut world = World::new::<Gauge>(handler, json(()));
-    run(&mut world, StateLevel::Level13);
+    run_as_level_13(&mut world);
     forget_errors(&mut world);
     let kept = world.journal.iter().position(|row| row.message().code == end).unwrap();
     world.journal.truncate(kept);
-    assert_eq!(run(&mut world, StateLevel::Level13), Ended::Done);
+    assert_eq!(world.run(), Ended::Done);
     world
 }
 
@@ -271,7 +305,7 @@ fn omitted_change_at_the_end_of_a_journal_is_stored_at_the_same_await() {
 #[test]
 fn omitted_change_before_a_streaming_step_lets_an_error_undo_later_changes() {
     let world = replay_without_errors("stream_and_fail", Code::OUTPUT);
-    assert_eq!(world.state.get("mean"), None);
+    assert_eq!(world.field("mean").unwrap_or("0.0"), "0.0");
 }
 
 fn drop_legacy(fields: &mut abide::service::Fields) {
@@ -310,33 +344,56 @@ fn keep_prefix(world: &mut World, entries: usize) {
 
 #[test]
 fn restart_among_the_writes_of_an_await_stores_all_changes() {
-    for level in [StateLevel::Level13, StateLevel::Level14] {
-        for lacks_errors in [false, true] {
-            for kept in 1.. {
-                let mut world = World::new::<Tally>("count", json(()));
-                run(&mut world, if lacks_errors { StateLevel::Level13 } else { level });
-                if lacks_errors {
-                    forget_errors(&mut world);
-                }
-                if world.journal[kept - 1].message().code == Code::SLEEP {
-                    break;
-                }
-                keep_prefix(&mut world, kept);
-                let case = format!("{level:?}, {lacks_errors}, {kept}");
-                assert!(matches!(run(&mut world, level), Ended::Waiting(_)), "{case}");
-                assert_eq!(world.state.values().filter(|json| **json == "1").count(), 5, "{case}");
-                signal(&mut world, "end");
-                assert_eq!(run(&mut world, level), Ended::Done, "{case}");
+    for (is_level_13, lacks_errors) in [(false, false), (true, false), (true, true)] {
+        for kept in 1.. {
+            let mut world = World::new::<Tally>("count", json(()));
+            if is_level_13 {
+                run_as_level_13(&mut world);
+            } else {
+                world.run();
             }
+            if lacks_errors {
+                forget_errors(&mut world);
+            }
+            if world.journal[kept - 1].message().code == Code::SLEEP {
+                break;
+            }
+            keep_prefix(&mut world, kept);
+            let case = format!("{is_level_13}, {lacks_errors}, {kept}");
+            assert!(matches!(world.run(), Ended::Waiting(_)), "{case}");
+            assert_eq!(world.state.values().filter(|json| **json == "1").count(), 5, "{case}");
+            signal(&mut world, "end");
+            assert_eq!(world.run(), Ended::Done, "{case}");
         }
     }
 }
 
+thread_local! {
+    /// The nesting of the value that [`send_deep_value`] sends. No decoder reads 128 levels.
+    static DEPTH: Cell<usize> = const { Cell::new(128) };
+}
+
+fn deep_value() -> serde_json::Value {
+    (0..DEPTH.get()).fold(serde_json::Value::Null, |inner, _| serde_json::json!([inner]))
+}
+
+/// Returns a flow that has sent its first deep value, as level 13 allowed.
+fn after_sent_deep_value(handler: &str) -> World {
+    let mut world = World::new::<Gauge>(handler, json(()));
+    let depth = DEPTH.replace(0);
+    assert!(matches!(world.run(), Ended::Waiting(_)));
+    DEPTH.set(depth);
+    rewrite(&mut world, Code::COMPLETE_AWAKEABLE, |sent| {
+        let result = Some(AwakeableResult::Value(Value { content: json(deep_value()) }));
+        RawMessage::new(Code::COMPLETE_AWAKEABLE, &CompleteAwakeable { result, ..sent.decode().unwrap() })
+    });
+    world
+}
+
 /// Returns whether the flow refuses to send a deep value, once the signal `name` has come.
 async fn send_deep_value(cx: &mut Flow, name: &str) -> Result<bool, Terminal> {
-    let deep = (0..128).fold(serde_json::Value::Null, |inner, _| serde_json::json!([inner]));
     let (id, _value) = cx.awakeable::<()>();
-    let is_refused = cx.resolve_awakeable(id, &deep).is_err();
+    let is_refused = cx.resolve_awakeable(id, &deep_value()).is_err();
     cx.signal::<()>(name).await?;
     Ok(is_refused)
 }
@@ -344,15 +401,14 @@ async fn send_deep_value(cx: &mut Flow, name: &str) -> Result<bool, Terminal> {
 #[test]
 fn refusal_after_a_permit_replays_with_and_without_the_limit() {
     for handler in ["send_deep_values_with_permit", "send_deep_values"] {
-        let mut world = World::new::<Gauge>("send_deep_values_with_permit", json(()));
-        run(&mut world, StateLevel::Level13);
+        let mut world = after_sent_deep_value("send_deep_values_with_permit");
         signal(&mut world, "first");
-        run(&mut world, StateLevel::Level13);
+        world.run();
         world.notify(Code::ACQUIRED, NotificationId::Completion(1), NotificationResult::Void(Void {}));
-        run(&mut world, StateLevel::Level14);
+        world.run();
         signal(&mut world, "second");
         world.deploy::<Gauge>(handler);
-        assert_eq!(run(&mut world, StateLevel::Level14), Ended::Done);
+        assert_eq!(world.run(), Ended::Done);
         assert_eq!(world.outcome, Some(Ok("[false,true]".to_owned())));
     }
 }
@@ -361,18 +417,18 @@ fn refusal_after_a_permit_replays_with_and_without_the_limit() {
 fn nan_after_a_removed_limit_is_refused() {
     let deployed = |handler| {
         let mut world = World::new::<Gauge>("acquire", json(()));
-        run(&mut world, StateLevel::Level14);
+        world.run();
         world.deploy::<Gauge>(handler);
         world
     };
     for handler in ["send_nan", "correct_field"] {
         let mut world = deployed(handler);
-        run(&mut world, StateLevel::Level14);
+        world.run();
         assert_eq!(world.outcome, Some(Ok("true".to_owned())), "{handler}");
     }
     for handler in ["store_nan", "store_entry_and_nan"] {
         let mut world = deployed(handler);
-        let ended = run(&mut world, StateLevel::Level14);
+        let ended = world.run();
         assert!(matches!(ended, Ended::Failed(_, Some(Next::Fail(true)))), "{ended:?}");
         assert!(!world.entries().contains(&Code::WRITE_ENTRIES.name()));
     }
@@ -382,12 +438,12 @@ fn nan_after_a_removed_limit_is_refused() {
 fn nan_after_a_restart_before_its_refusal_is_refused() {
     for kept in 1.. {
         let mut world = World::new::<Gauge>("count_and_send_nan", json(()));
-        run(&mut world, StateLevel::Level13);
+        run_as_level_13(&mut world);
         if world.journal[kept - 1].message().code == Code::RUN {
             break;
         }
         keep_prefix(&mut world, kept);
-        assert_eq!(run(&mut world, StateLevel::Level13), Ended::Done, "{kept}");
+        assert_eq!(world.run(), Ended::Done, "{kept}");
         assert_eq!(world.outcome, Some(Ok("true".to_owned())), "{kept}");
     }
 }
@@ -397,40 +453,36 @@ fn permit_after_a_send_in_a_step_keeps_its_completion_id() {
     let mut world = World::new::<Desk>("send_in_step_and_acquire", json(()));
     world.journal[0].set_step_random();
     for _ in 0..2 {
-        assert!(matches!(run(&mut world, StateLevel::Level14), Ended::Waiting(_)));
+        assert!(matches!(world.run(), Ended::Waiting(_)));
     }
     // A partition does not journal the report of the current limit.
     world.journal.retain(|row| row.message().code != Code::STEP_RELEASE);
     world.notify(Code::ACQUIRED, NotificationId::Completion(3), NotificationResult::Void(Void {}));
-    assert_eq!(run(&mut world, StateLevel::Level14), Ended::Done);
+    assert_eq!(world.run(), Ended::Done);
 }
 
 #[test]
 fn consumed_value_without_a_type_replays() {
-    for level in [StateLevel::Level13, StateLevel::Level14] {
-        let mut world = World::new::<Desk>("send_consumed", json(()));
-        assert!(matches!(run(&mut world, level), Ended::Waiting(_)), "{level:?}");
-        signal(&mut world, "end");
-        assert_eq!(run(&mut world, level), Ended::Done, "{level:?}");
-        assert_eq!(world.outcome, Some(Ok(String::new())));
-    }
+    let mut world = World::new::<Desk>("send_consumed", json(()));
+    assert!(matches!(world.run(), Ended::Waiting(_)));
+    signal(&mut world, "end");
+    assert_eq!(world.run(), Ended::Done);
+    assert_eq!(world.outcome, Some(Ok(String::new())));
 }
 
 /// Earlier releases cleared a field that `skip_serializing_if` omits.
 #[test]
 fn restart_after_a_cleared_field_stores_the_other_changes() {
-    for level in [StateLevel::Level13, StateLevel::Level14] {
-        let mut world = World::new::<Tally>("count", json(()));
-        world.state.insert("errors".to_owned(), json(2));
-        run(&mut world, StateLevel::Level13);
-        // The input, the read and the write of `calls`, and the read of `errors`.
-        keep_prefix(&mut world, 4);
-        world.state.insert("amount".to_owned(), json(1));
-        let clear = StateKeyCommand { key: "errors".into(), ..StateKeyCommand::default() };
-        world.journal.push(JournalRow::new(RawMessage::new(Code::CLEAR_STATE, &clear), abide_model::id::Millis(0)));
-        assert!(matches!(run(&mut world, level), Ended::Waiting(_)), "{level:?}");
-        signal(&mut world, "end");
-        assert_eq!(run(&mut world, level), Ended::Done, "{level:?}");
-        assert_eq!(world.state["hits"], "1");
-    }
+    let mut world = World::new::<Tally>("count", json(()));
+    world.state.insert("errors".to_owned(), json(2));
+    run_as_level_13(&mut world);
+    // The input, the read and the write of `calls`, and the read of `errors`.
+    keep_prefix(&mut world, 4);
+    world.state.insert("amount".to_owned(), json(1));
+    let clear = StateKeyCommand { key: "errors".into(), ..StateKeyCommand::default() };
+    world.journal.push(JournalRow::new(RawMessage::new(Code::CLEAR_STATE, &clear), abide_model::id::Millis(0)));
+    assert!(matches!(world.run(), Ended::Waiting(_)));
+    signal(&mut world, "end");
+    assert_eq!(world.run(), Ended::Done);
+    assert_eq!(world.state["hits"], "1");
 }

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use abide::host::{Baseline, Executable, Instance, StateLevel, TurnStart};
+use abide::host::{Baseline, Executable, Instance, TurnStart};
 use abide::prelude::*;
 use abide::service::Fields;
 use abide::{Handlers, Map, Registry};
@@ -60,7 +60,7 @@ impl LoadedObject {
 
     fn try_turn(&mut self, handler: &str) -> Result<String, String> {
         let service = &*self.service;
-        self.baseline.take(service, &*self.instance, &self.stored, StateLevel::Level14).unwrap();
+        self.baseline.take(service, &*self.instance, &self.stored).unwrap();
         let mut cx = Turn::new(TurnStart { id: id(), key: None, headers: vec![], now: Millis(0), seed: 0 });
         let result = self.instance.turn(service.descriptor().handler_index(handler).unwrap(), &mut cx, json(()));
         let saved = self.baseline.save(service, &*self.instance, &self.stored, &mut None, Default::default);

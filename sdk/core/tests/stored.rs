@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use abide::Executor;
-use abide::host::{Executable, TurnStart, check_edit, state_after_turn};
+use abide::host::{Baseline, Executable, TurnStart, validate_edit};
 use abide::prelude::*;
 use abide::service::Fields;
 use abide_model::command::{FieldChange, StateEdit};
@@ -73,9 +73,11 @@ fn object_that_stored_nan_stays_usable_but_gains_no_more() {
     let before = fields(&[("average", "4.0"), ("samples", r#"{"1":[{"Range":{"low":null,"high":[null,1.0]}}]}"#)]);
     let divide = |by: f64| {
         let mut instance = service.instantiate(&before).unwrap();
+        let mut baseline = Baseline::default();
+        baseline.take(&service, &*instance, &before).unwrap();
         let mut cx = Turn::new(TurnStart { id: machine::id(), key: None, headers: vec![], now: Millis(0), seed: 0 });
         instance.turn(0, &mut cx, json(by)).unwrap();
-        state_after_turn(&service, instance.as_ref(), &before, &mut None, Default::default).unwrap().map(|it| it.fields)
+        baseline.save(&service, instance.as_ref(), &before, &mut None, Default::default).unwrap().map(|it| it.fields)
     };
     let after = divide(2.0).unwrap();
     assert_eq!((&after["average"], &after["samples"]), (&json(2.0), &before["samples"]));
@@ -123,7 +125,7 @@ fn journal_with_another_list_order_or_set_member_is_a_mismatch() {
 
 fn edit(stored: Pairs<'_>, field: &str, value: Option<&'static str>) -> Result<(), String> {
     let changes = vec![FieldChange { field: field.to_owned(), value: value.map(Bytes::from) }];
-    check_edit(&Executor::<Meter>::new(), &fields(stored), &StateEdit { changes, ..StateEdit::default() })
+    validate_edit(&Executor::<Meter>::new(), &fields(stored), &StateEdit { changes, ..StateEdit::default() })
         .map_err(|error| error.to_string())
 }
 
@@ -171,6 +173,6 @@ impl Shelf {
 fn collection_that_would_not_load_is_not_stored() {
     let (service, before) = (Executor::<Shelf>::new(), Fields::new());
     let instance = service.instantiate(&before).unwrap();
-    let saved = state_after_turn(&service, instance.as_ref(), &before, &mut None, Default::default).unwrap();
+    let saved = Baseline::default().save(&service, instance.as_ref(), &before, &mut None, Default::default).unwrap();
     assert!(saved.err().unwrap().message.contains("`#[serde(flatten)]`"));
 }

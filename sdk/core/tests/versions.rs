@@ -1,6 +1,6 @@
 //! Versions: code of flows kept beside the current one, and state that outlives the struct it was stored by.
 
-use abide::host::{Instance, TurnStart};
+use abide::host::{Instance, TurnStart, is_record};
 use abide::prelude::*;
 use abide::service::Fields;
 use abide::{Executor, Registry};
@@ -127,6 +127,14 @@ fn renewed(balance: &'static str) -> Fields {
     fields(&[("balance", balance), ("owner", "\"alice\""), ("currency", "null"), ("cents", "700")])
 }
 
+/// Returns the fields of the current struct. The unknown field `audited` must be kept.
+fn known(world: &World) -> Fields {
+    let mut state = world.state.clone();
+    assert_eq!(state.remove("audited"), Some(json(true)));
+    state.retain(|name, _| !is_record(name));
+    state
+}
+
 fn turn(instance: &mut dyn Instance, handler: usize, input: Bytes) -> Result<Bytes, Failure> {
     let seed = id().seed();
     let start = TurnStart { id: id(), key: Some("a".to_owned()), headers: vec![], now: Millis(1), seed };
@@ -176,7 +184,7 @@ fn flow_finishes_on_the_code_it_started_on() {
     world.deploy::<AccountV1>("pay_out");
     assert_eq!(world.run(), Ended::Done);
     assert_eq!(world.outcome, Some(Ok("70".to_owned())));
-    assert_eq!(world.state, renewed("70"));
+    assert_eq!(known(&world), renewed("70"));
 }
 
 #[test]
@@ -190,7 +198,7 @@ fn turn_brings_state_up_to_date() {
     let mut new = registry.get("Account").unwrap().instantiate(&old.fields().unwrap()).unwrap();
     assert_eq!(turn(new.as_mut(), 0, json(1)), Ok(json(101)));
     assert_eq!(new.fields().unwrap(), renewed("101"));
-    // What is up to date is left alone.
+    // Current state does not change.
     let again = registry.get("Account").unwrap().instantiate(&new.fields().unwrap()).unwrap();
     assert_eq!(again.fields().unwrap(), renewed("101"));
 }
@@ -204,7 +212,7 @@ fn flow_brings_state_up_to_date_with_its_first_change() {
             assert_eq!(world.run(), Ended::Done);
         }
         assert_eq!(world.outcome, Some(Ok("69".to_owned())), "crash at {crash}");
-        assert_eq!(world.state, renewed("69"), "crash at {crash}");
+        assert_eq!(known(&world), renewed("69"), "crash at {crash}");
 
         let mut world = World::new::<Account>("rename", json("bob"));
         world.state = stored();
@@ -237,16 +245,17 @@ fn flow_that_began_on_the_former_struct_goes_on_with_the_new_one() {
 }
 
 #[test]
-fn flow_that_changes_nothing_leaves_stored_state_alone() {
+fn flow_that_changes_nothing_stores_the_migration() {
     let mut world = World::new::<Account>("wait", Bytes::new());
     world.state = stored();
     assert_eq!(world.run(), Ended::Done);
-    assert_eq!((world.outcome, world.state), (Some(Ok("100".to_owned())), stored()));
+    assert_eq!((known(&world), world.outcome), (renewed("100"), Some(Ok("100".to_owned()))));
 }
 
 #[test]
-fn new_fields_alone_are_no_reason_to_write() {
+fn first_write_of_a_flow_stores_the_defaults() {
     let mut world = World::new::<Account>("rename", json("bob"));
     assert_eq!(world.run(), Ended::Done);
-    assert_eq!(world.state, fields(&[("owner", "\"bob\"")]));
+    world.state.retain(|name, _| !is_record(name));
+    assert_eq!(world.state, fields(&[("balance", "0"), ("owner", "\"bob\""), ("currency", "null"), ("cents", "0")]));
 }

@@ -16,7 +16,7 @@ struct Account {
     paid: Vec<String>,
 }
 
-/// To whom, and how much.
+/// The recipient and the amount.
 type Transfer = (String, i64);
 
 #[handlers]
@@ -50,7 +50,7 @@ impl Account {
         Ok(self.balance)
     }
 
-    /// Calls an account without a name, or sends to it; whether it was told that there is none.
+    /// Calls an account without a name, or sends to it; returns whether that was refused.
     async fn pay_nobody(&mut self, cx: &mut Flow, sends: bool) -> Result<bool, Terminal> {
         let nobody = cx.object::<Account>("");
         if sends {
@@ -79,7 +79,7 @@ impl Account {
         step.retry(RetryPolicy::forever()).await
     }
 
-    /// Waits for someone's word.
+    /// Waits for an answer from outside.
     async fn wait_for_word(&mut self, cx: &mut Flow) -> Result<String, Terminal> {
         let (id, word) = cx.awakeable::<String>();
         cx.run("tell the id", move || async move { Ok(id.to_string()) }).await?;
@@ -131,7 +131,7 @@ async fn awaiting_moves_the_time(world: World) -> Result<(), Box<dyn std::error:
     Ok(())
 }
 
-/// What an outsider gives as a name reaches a flow that calls it. It was tried again for an hour, while the key was held.
+/// A flow may call a name that comes from outside. Retries of a wrong name would hold the key.
 #[abide::test(world = bank())]
 async fn flow_that_calls_an_unbound_service_fails_at_once(world: World) {
     let account = world.client().object::<Account>("a");
@@ -303,7 +303,7 @@ fn failing_assertion_keeps_its_message() {
     assert!(text.contains("the sum"), "{text}");
 }
 
-/// How often [`Careless::choose`] ran: what a flow must not depend on.
+/// The number of runs of [`Careless::choose`]. A flow must not depend on it.
 static CHOICES: AtomicU32 = AtomicU32::new(0);
 
 #[object]
@@ -321,7 +321,7 @@ impl Careless {
     }
 }
 
-/// The bug that the tool is for: without a crash nobody notices.
+/// Only a crash shows this bug.
 #[test]
 fn flow_that_is_not_deterministic_is_found() {
     let text = failure(|| {
@@ -385,7 +385,7 @@ async fn attribute_takes_options(world: World) {
     assert_eq!(world.state::<Account>("alice").balance, 1);
 }
 
-/// The figure of the guide. It is told, not asserted: machines do other things too.
+/// Prints the duration and does not assert it, because it depends on the load of the machine.
 #[test]
 fn simple_test_reports_its_duration() {
     let rounds = 20;

@@ -149,7 +149,7 @@ pub(crate) struct Replay {
     mistakes: FlowMistakes,
     inner: Option<Box<InnerCommands>>,
     failures: StepFailures,
-    /// The handler's policy. It is absent if the partition cannot store the retries of steps.
+    /// The handler's policy. See [`AttemptStart::retry`].
     retry_policy: Option<RetryPolicy>,
     retries: Option<Box<RetrySchedule>>,
     permits: StepPermits,
@@ -164,11 +164,7 @@ pub(crate) struct Replay {
 
 impl Replay {
     /// Also returns the handler's input.
-    pub(super) fn new(
-        start: AttemptStart,
-        stored: Option<StoredJournal>,
-        kind: Kind,
-    ) -> Result<(Self, Bytes), AttemptError> {
+    pub(super) fn new(start: AttemptStart, kind: Kind) -> Result<(Self, Bytes), AttemptError> {
         let id = start.id;
         let malformed = |reason: String| AttemptError::Journal { id, reason };
         let mut rows = start.journal.iter().map(JournalRow::message).zip(0u32..);
@@ -180,14 +176,14 @@ impl Replay {
         let repetition = Repetition::of_input(&first.payload);
         let facts = FlowFacts {
             id,
-            incarnation: 0,
+            incarnation: start.incarnation,
             key: start.key,
             headers: input.headers,
             awakeable_token: (&*input.awakeable_token).try_into().ok(),
             random: Random::new(repetition.origin.random_source(id).seed()),
             has_step_random: start.journal[0].has_step_random(),
             workflow: kind == Kind::Workflow,
-            queries: None,
+            queries: start.queries,
             shared: start.shared,
             clock: start.clock,
         };
@@ -198,7 +194,7 @@ impl Replay {
             handled: HandledResults::default(),
             ops: Operations::new(),
             outgoing: Outgoing::default(),
-            state: StateTracker::new(start.fields),
+            state: StateTracker::new(start.fields, start.state_bytes_max),
             object: None,
             object_borrow: None,
             entries: FlowEntries::default(),
@@ -211,7 +207,7 @@ impl Replay {
             mistakes: FlowMistakes::default(),
             inner: None,
             failures: StepFailures::new(start.failures),
-            retry_policy: None,
+            retry_policy: start.retry,
             retries: None,
             permits: StepPermits::default(),
             #[cfg(feature = "sqlx")]
@@ -229,11 +225,18 @@ impl Replay {
                 replay.queue_command(RecordedCommand { index, message }).map_err(malformed)?;
             }
         }
-        if let Some(stored) = stored {
+        if let Some(stored) = start.stored {
             let from = u32::try_from(start.journal.len()).unwrap_or(u32::MAX);
             replay.scan_stored(stored, from).map_err(malformed)?;
         }
         replay.restore_state().map_err(malformed)?;
+        replay.set_handled_len(start.handled_len);
+        if let Some(previous) = &start.last_failure {
+            replay.restore_failures(previous);
+        }
+        if let Some(earlier) = start.retries {
+            replay.restore_retries(*earlier);
+        }
         Ok((replay, input.value.map(|value| value.content).unwrap_or_default()))
     }
 
@@ -479,7 +482,6 @@ impl Replay {
     /// Like [`Replay::begin_sleep`], for the sleep of a timeout.
     pub(crate) fn begin_timeout(&mut self, completion: u32, time: Millis) -> OpId {
         let timer = self.timer(completion, time);
-        self.record_timeout(completion, timer.due);
         let op = self.begin(NotificationId::Completion(completion), OpKind::Timeout);
         self.ops.set_timer(op, timer);
         op

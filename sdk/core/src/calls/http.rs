@@ -448,9 +448,7 @@ impl IngressResponse {
     }
 
     fn into_body(self, id: Option<InvocationId>) -> Result<Bytes, TransportError> {
-        // Earlier builds use a failure's own code as the status, even if it is a success code.
-        let failed = self.header(ERROR_SOURCE).is_some();
-        if self.status.is_success() && !failed { Ok(self.body) } else { Err(self.error(id)) }
+        if self.status.is_success() { Ok(self.body) } else { Err(self.error(id)) }
     }
 
     fn error(&self, id: Option<InvocationId>) -> TransportError {

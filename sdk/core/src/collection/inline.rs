@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use abide_model::collection::{CollectionChange, CollectionId, entry_excess, index_key};
+use abide_model::collection::{CollectionId, entry_excess, index_key};
 use abide_model::limits::STATE_VALUE_BYTES_MAX;
 use bytes::Bytes;
 use serde::Deserialize;
@@ -189,17 +189,9 @@ fn present(entries: &PendingEntries) -> impl Iterator<Item = (&Bytes, std::borro
     entries.iter().filter_map(|(key, value)| Some((key, String::from_utf8_lossy(value.as_ref()?))))
 }
 
-/// Returns whether builds before feature level 13 cannot read one of the keys in `changes`, or one of the values of
-/// `fields`.
-pub fn needs_level_13<'a>(changes: &[CollectionChange], fields: impl IntoIterator<Item = &'a Bytes>) -> bool {
-    let mut entries = changes.iter().filter(|change| !change.head.is_log).flat_map(|change| &change.entries);
-    entries.any(|entry| key::needs_level_13(&entry.key))
-        || fields.into_iter().any(|value| CollectionId::referred_with_rest_by(value).is_some())
-}
-
 #[cfg(test)]
 mod tests {
-    use abide_model::collection::{EntryChange, WriteEntries};
+    use abide_model::collection::{CollectionChange, EntryChange, WriteEntries};
     use abide_model::limits::TURN_BYTES_MAX;
     use abide_model::protocol::{Code, RawMessage};
 

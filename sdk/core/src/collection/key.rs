@@ -39,7 +39,7 @@ pub enum EntryKeyError {
 ///
 /// # Errors
 /// The key does not serialize, or contains a map or a struct with named fields.
-pub(crate) fn encode<K: Serialize + ?Sized>(key: &K) -> Result<Bytes, EntryKeyError> {
+pub fn encode<K: Serialize + ?Sized>(key: &K) -> Result<Bytes, EntryKeyError> {
     let Ok(value) = serde_json::to_value(key) else {
         // A `Value` cannot hold an integer of more than 64 bits.
         return from_json(&serde_json::to_string(key)?);
@@ -138,7 +138,7 @@ pub(super) fn decode_as<K: DeserializeOwned>(key: &[u8]) -> Result<K, String> {
 /// Returns the offset after each element of a key. A key that is not an array has one element.
 pub(super) fn element_ends(key: &[u8]) -> Vec<usize> {
     let Some(rest) = key.strip_prefix(&[ARRAY]) else { return vec![key.len()] };
-    let mut reader = KeyReader { rest, wide_quote: "", json: String::new(), needs_level_13: false };
+    let mut reader = KeyReader { rest, wide_quote: "", json: String::new() };
     // The end of the array is not a value.
     std::iter::from_fn(|| reader.value().map(|()| key.len() - reader.rest.len())).collect()
 }
@@ -154,30 +154,23 @@ pub(super) fn is_scalar_without_quotes(key: &[u8]) -> bool {
     key.first().is_some_and(|tag| (FALSE..STRING).contains(tag))
 }
 
-/// Returns whether builds before feature level 13 cannot decode `key`.
-pub(super) fn needs_level_13(key: &[u8]) -> bool {
-    KeyReader::read(key, "").is_some_and(|reader| reader.needs_level_13)
-}
-
 /// Converts a stored key to JSON text.
 struct KeyReader<'a> {
     rest: &'a [u8],
     /// The text around an integer of more than 64 bits.
     wide_quote: &'static str,
     json: String,
-    needs_level_13: bool,
 }
 
 impl<'a> KeyReader<'a> {
     fn read(key: &'a [u8], wide_quote: &'static str) -> Option<Self> {
-        let mut reader = Self { rest: key, wide_quote, json: String::new(), needs_level_13: false };
+        let mut reader = Self { rest: key, wide_quote, json: String::new() };
         reader.value()?;
         reader.rest.is_empty().then_some(reader)
     }
 
     fn value(&mut self) -> Option<()> {
         let [tag] = self.take()?;
-        self.needs_level_13 |= matches!(tag, WIDE_NEGATIVE | WIDE_UNSIGNED | FLOAT);
         let quote = self.wide_quote;
         let text = match tag {
             NULL => "null".to_owned(),
@@ -274,7 +267,6 @@ mod tests {
         let encoded = integers.map(|number| encode(&("a", number)).unwrap());
         assert!(encoded.is_sorted_by(|a, b| a < b));
         assert_eq!(encoded.each_ref().map(|key| decode_as::<(String, i128)>(key).unwrap().1), integers);
-        assert_eq!(encoded.each_ref().map(|key| needs_level_13(key)), [true, true, false, false, false, true, true]);
         assert_eq!(decode(&encode(&u128::MAX).unwrap()), Some(u128::MAX.to_string().into()));
 
         let floats = [f64::MIN, -1.5, -0.0, 0.0, 0.1, 1.0, f64::MAX];

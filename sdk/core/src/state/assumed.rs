@@ -1,7 +1,7 @@
 //! Records the defaults that a build has stored beside fields that it does not know.
 //!
 //! An unknown field may be a later form of the missing one. The later build would take the default for old data, and
-//! convert it over its own value. Below level 14 there is no record, so such defaults are not stored.
+//! convert it over its own value.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,7 +7,6 @@ use super::capture::{SavedState, StateReport, admit_turn, capture, capture_turn,
 use super::non_finite::LOSS_REASON;
 use super::read_back::{ReadBack, RefusedField, Settlement};
 use super::reuse::{JsonOffer, large_fields, warn_of_size};
-use super::rules::StateLevel;
 use super::upgrade::{LoadedStruct, WriterForm};
 use super::writer::StateWriter;
 use crate::collection::source::EntrySource;
@@ -42,7 +41,6 @@ impl Baseline {
         service: &dyn Executable,
         instance: &dyn Instance,
         stored: &Fields,
-        level: impl Into<StateLevel>,
     ) -> Result<(), StateError> {
         if std::mem::replace(&mut self.is_taken, true) {
             return Ok(());
@@ -58,7 +56,7 @@ impl Baseline {
         let (seen, report) = capture(false, || instance.fields())?;
         if seen != *stored || has_records {
             let object = LoadedStruct { service, layout, stored, seen: &seen };
-            let upgrade = object.upgrade(WriterForm::Turn, level.into(), &report.non_finite_fields())?;
+            let upgrade = object.upgrade(WriterForm::Turn, &report.non_finite_fields())?;
             self.needs_reload = !upgrade.unwritten.is_empty();
             self.writer = Some(Box::new(StateWriter::new(layout, seen, upgrade)));
         }

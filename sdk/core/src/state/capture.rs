@@ -296,24 +296,11 @@ pub struct SavedState {
     pub collections: Vec<CollectionChange>,
 }
 
-/// Returns the state of `instance` after a turn that began with `before`, or the failure that refuses it. A new
+/// Returns the state to store after a turn from `before` to `fields`, or the failure that refuses it. A new
 /// collection gets its id from `create`, and reads from `source`, which is created if needed.
 ///
 /// # Errors
 /// [`StateError`] when a field does not serialize.
-#[inline]
-pub fn state_after_turn(
-    service: &dyn Executable,
-    instance: &dyn Instance,
-    before: &Fields,
-    source: &mut Option<EntrySource>,
-    create: impl FnMut() -> CollectionId,
-) -> Result<Result<SavedState, Failure>, StateError> {
-    let (fields, report) = capture_write(false, || instance.fields())?;
-    admit_turn(service, fields, &report, before, source, create)
-}
-
-/// The part of [`state_after_turn`] that follows the encoding.
 #[inline]
 pub(super) fn admit_turn(
     service: &dyn Executable,

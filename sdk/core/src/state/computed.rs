@@ -84,9 +84,9 @@ mod tests {
     use serde_json::json;
 
     use crate::fields::Fields;
-    use crate::host::{StateLevel, is_record};
+    use crate::host::{is_record, migration};
     use crate::panics::ABORTS;
-    use crate::panics::tests::{after_turn, after_turn_at, run_turn};
+    use crate::panics::tests::{after_turn, run_turn};
     use crate::prelude::*;
 
     #[derive(Default, serde::Serialize, serde::Deserialize)]
@@ -127,18 +127,16 @@ mod tests {
 
     #[test]
     fn conversion_of_two_fields_in_an_aborting_build_keeps_the_write_and_its_other_results() {
-        for level in [StateLevel::Level13, StateLevel::Level14] {
-            let state = after_turn_at::<Person>(&json!({"first": "Ann", "last": "Old"}), level);
-            let name: Name = serde_json::from_value(state).unwrap();
-            assert_eq!([name.full, name.born], ["Ann New", "Ann Old"]);
-        }
+        let state = after_turn::<Person>(&json!({"first": "Ann", "last": "Old"}));
+        let name: Name = serde_json::from_value(state).unwrap();
+        assert_eq!([name.full, name.born], ["Ann New", "Ann Old"]);
     }
 
     #[test]
     fn result_of_a_conversion_in_an_aborting_build_is_not_recorded_as_a_default() {
         ABORTS.set(true);
         let stored = Fields::from(["first", "last"].map(|name| (name.to_owned(), r#""Ann""#.into())));
-        let saved = run_turn::<Person>(&stored, StateLevel::Level14, Bytes::new());
+        let saved = run_turn::<Person>(&stored, Bytes::new());
         assert!(!saved.keys().any(|name| is_record(name)), "{saved:?}");
     }
 
@@ -224,7 +222,7 @@ mod tests {
     fn migration_in_an_aborting_build_converts_an_input_that_a_version_guards() {
         ABORTS.set(true);
         let stored = Fields::from([("euros".to_owned(), "7".into()), ("extra".to_owned(), "1".into())]);
-        let changes = StateLevel::Level14.migration(&crate::executor::Executor::<Wallet>::new(), &stored).unwrap();
+        let changes = migration(&crate::executor::Executor::<Wallet>::new(), &stored).unwrap();
         let change = |field| changes.iter().find(|change| change.field == field).map(|change| change.value.clone());
         assert_eq!(
             ["cents", "version", "euros", "extra"].map(change),

@@ -32,44 +32,12 @@ pub struct StateFit {
     pub unstable: Vec<String>,
     /// The old and new names of renamed fields. A build that knows only the old name follows the value.
     pub renamed: Vec<(String, String)>,
-    /// The paths of the values that the struct reads through an alias inside a nested or flattened struct. A build that
-    /// knows only the old name does not find them after a write.
-    pub renamed_members: Vec<String>,
-    /// The members of nested values that the struct does not read.
-    pub unknown_members: Vec<UnknownMember>,
-}
-
-/// A stored member that the struct does not read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnknownMember {
-    /// A path such as `lines[].note`.
-    pub path: String,
-    /// Whether the member survives a change of the struct that contains it.
-    pub is_kept: bool,
-}
-
-/// Loads `stored` with `service` and describes the differences. Runs user code, but no handler.
-///
-/// # Errors
-/// [`StateError`] when the struct cannot read the state.
-pub fn state_fit(service: &dyn Executable, stored: &Fields) -> Result<StateFit, StateError> {
-    let StateComparison { mut fit, losses, .. } = compare_state(service, stored)?;
-    for Loss { path, kind } in losses {
-        match kind {
-            LossKind::Renamed => fit.renamed_members.push(path),
-            LossKind::Hidden | LossKind::Unread => {
-                fit.unknown_members.push(UnknownMember { path, is_kept: kind == LossKind::Hidden });
-            }
-            _ => {}
-        }
-    }
-    Ok(fit)
 }
 
 /// The result of [`compare_state`].
 #[non_exhaustive]
 pub struct StateComparison {
-    /// The differences between whole fields. Its lists of members are empty.
+    /// The differences between whole fields.
     pub fit: StateFit,
     /// The differences within fields. Each path starts with the name of its field.
     pub losses: Vec<Loss>,

@@ -8,7 +8,6 @@ use super::layout::MOVES;
 use super::non_finite::NonFiniteFields;
 use super::read_back::is_same_state;
 use super::readers::{READERS, ReaderRecord};
-use super::rules::StateLevel;
 use crate::executable::Executable;
 use crate::fields::{Fields, StateError, StateLayout};
 use crate::json::dropped::{FOREIGN_VALUES, RecodedValue};
@@ -28,7 +27,6 @@ pub(crate) struct LoadedStruct<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriterForm {
     Turn,
-    /// Before level 14, a flow stores defaults only with a migration.
     Flow,
     /// Like a flow, but it must find all inputs of a conversion, so it invents values even in a build that aborts.
     Migration,
@@ -61,26 +59,20 @@ pub(crate) struct StateUpgrade {
 
 impl LoadedStruct<'_> {
     /// Returns the largest upgrade after which the struct loads with its `non_finite` numbers, or else the minimal one.
-    pub(crate) fn upgrade(
-        self,
-        form: WriterForm,
-        level: StateLevel,
-        non_finite: &NonFiniteFields,
-    ) -> Result<StateUpgrade, StateError> {
+    pub(crate) fn upgrade(self, form: WriterForm, non_finite: &NonFiniteFields) -> Result<StateUpgrade, StateError> {
         for extent in [UpgradeExtent::Full, UpgradeExtent::Defaults] {
-            let upgrade = self.upgrade_to(extent, form, level, non_finite)?;
+            let upgrade = self.upgrade_to(extent, form, non_finite)?;
             if self.layout.lost_non_finite(self.service, self.stored, &upgrade.fields, non_finite).is_none() {
                 return Ok(upgrade);
             }
         }
-        self.upgrade_to(UpgradeExtent::Minimal, form, level, non_finite)
+        self.upgrade_to(UpgradeExtent::Minimal, form, non_finite)
     }
 
     pub(super) fn upgrade_to(
         self,
         extent: UpgradeExtent,
         form: WriterForm,
-        level: StateLevel,
         non_finite: &NonFiniteFields,
     ) -> Result<StateUpgrade, StateError> {
         let Self { service, layout, stored, seen } = self;
@@ -105,15 +97,14 @@ impl LoadedStruct<'_> {
                 }
             } else if unwritten.contains_key(name) {
                 upgrade.unwritten.insert(name.clone(), value.clone());
-            } else if !(is_outdated && level == StateLevel::Standalone) {
+            } else {
                 upgrade.fields.insert(name.clone(), value.clone());
                 upgrade.unknown.push(name.clone());
             }
         }
         let mut assumed = Fields::new();
-        let is_due = level >= StateLevel::Level14 || is_outdated || !upgrade.unwritten.is_empty();
-        if form == WriterForm::Turn || is_due && extent != UpgradeExtent::Minimal {
-            assumed = self.add_defaults(&mut upgrade, level)?;
+        if form == WriterForm::Turn || extent != UpgradeExtent::Minimal {
+            assumed = self.add_defaults(&mut upgrade)?;
         }
         if form != WriterForm::Turn {
             // A turn must replace such a default, but a flow may leave it missing.
@@ -131,11 +122,9 @@ impl LoadedStruct<'_> {
                 fields.extend(moved.map(|value| (stored_name.clone(), value)));
             }
         }
-        if level >= StateLevel::Level13 || stored.contains_key(MOVES) {
-            upgrade.fields.extend(layout.moves_after_write(&view).map(|moves| (MOVES.to_owned(), moves.into())));
-        }
+        upgrade.fields.extend(layout.moves_after_write(&view).map(|moves| (MOVES.to_owned(), moves.into())));
         let needs_record = layout.migrate.is_some() || !view.removed.is_empty() || !assumed.is_empty();
-        if needs_record && level >= StateLevel::Level14 || stored.contains_key(READERS) {
+        if needs_record || stored.contains_key(READERS) {
             let mut record = ReaderRecord::after_write(&layout, &view, layout.names(&defaults)?);
             record.assumed = view.readers.assumed.after_write(&view.fields, &assumed, &upgrade.unknown);
             record.store(&mut upgrade.fields);
@@ -144,7 +133,7 @@ impl LoadedStruct<'_> {
     }
 
     /// Adds the missing fields, and returns those that need a record (see [`super::assumed`]).
-    fn add_defaults(self, upgrade: &mut StateUpgrade, level: StateLevel) -> Result<Fields, StateError> {
+    fn add_defaults(self, upgrade: &mut StateUpgrade) -> Result<Fields, StateError> {
         let mut missing = self.seen.clone();
         missing.retain(|name, _| !upgrade.fields.contains_key(name));
         let mut assumed = Fields::new();
@@ -155,7 +144,7 @@ impl LoadedStruct<'_> {
         }
         // A build that aborts can take the inputs of a conversion for unknown fields, and so its results for defaults.
         let may_be_converted = !panics::can_be_caught() && !self.layout.is_complete;
-        if level < StateLevel::Level14 || may_be_converted {
+        if may_be_converted {
             assumed.clear();
         }
         upgrade.fields.extend(missing.into_iter().chain(assumed.clone()));

@@ -113,15 +113,11 @@ impl World {
     pub fn start(&mut self) -> Attempt {
         self.attempts += 1;
         let start = AttemptStart {
-            id: id(),
             key: self.key.clone(),
             shared: self.shared,
             fields: self.state.clone(),
-            journal: self.journal.clone(),
             failures: self.failures,
-            clock: self.clock.clone(),
-            idempotency_key: None,
-            weight: Default::default(),
+            ..AttemptStart::new(id(), self.journal.clone(), self.clock.clone())
         };
         Attempt::start(start, &self.service, self.handler).unwrap()
     }

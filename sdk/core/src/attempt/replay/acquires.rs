@@ -10,7 +10,6 @@ use abide_model::permit::{AcquireChange, LimitSpec, PermitRequest};
 use abide_model::protocol::{Code, Failure, NotificationId, RawMessage};
 
 use super::{OpId, RecordedCommand, Replay};
-use crate::state::rules::StateLevel;
 
 /// The journaled requests that the code has not reached, by completion id. `None` marks one that the code is known to
 /// leave out.
@@ -69,10 +68,8 @@ impl Replay {
                 recorded
             }
             None => {
-                self.check_closed(&limit);
                 self.permits.live.requested(completion);
-                let allows_zero = self.state_rules() >= StateLevel::Level13;
-                PermitRequest { completion, index: 0, limit, is_first: false, allows_zero }
+                PermitRequest { completion, index: 0, limit, is_first: false, allows_zero: true }
             }
         };
         self.stage(RawMessage::new(Code::ACQUIRE, &request));

@@ -4,19 +4,17 @@
 //! meanwhile. Cancellations and timeouts still reach the code, and a failure is void once the code no longer waits for
 //! its step.
 //!
-//! From feature level 14, that holds only for a failure that ends the flow, and [`super::retries`] schedules the
-//! others. Before, all steps share one delay, and their counts travel in the metadata of the attempt's failure.
+//! That holds only for a failure that ends the flow, because [`super::retries`] schedules the others. An attempt
+//! without a retry policy ends at every failure, and the counts of its steps travel in the metadata of that failure.
 
 use std::collections::BTreeMap;
 
 use abide_model::command::Next;
-use abide_model::id::Millis;
 use abide_model::protocol::{Failure, Metadata, NotificationId};
 use abide_model::retries::COUNTED_STEPS_MAX;
 
 use super::{AttemptFailure, Replay};
 use crate::attempt::STEP_FAILURES_METADATA;
-use crate::retry_after::RetryAfter;
 
 #[derive(Default)]
 pub(super) struct StepFailures {
@@ -32,12 +30,6 @@ pub(super) struct StepFailures {
     probed_at: Option<usize>,
     /// The count of the step that failed the attempt.
     reported: Option<u32>,
-    /// The times before which failed steps must not run again, by completion id.
-    requested: BTreeMap<u32, Millis>,
-    /// The times at which the flow's timeouts expire, by completion id.
-    timeouts: BTreeMap<u32, Millis>,
-    /// The shortest wait after this attempt, in milliseconds, if a step that failed it has requested one.
-    wait_min: Option<u64>,
 }
 
 impl StepFailures {
@@ -64,7 +56,7 @@ impl StepFailures {
 
 impl Replay {
     /// Continues the counts in `previous`, the failure of the last attempt.
-    pub(in crate::attempt) fn restore_failures(&mut self, previous: &Failure) {
+    pub(super) fn restore_failures(&mut self, previous: &Failure) {
         if let Some(counts) = previous.fact(STEP_FAILURES_METADATA).and_then(|json| serde_json::from_str(json).ok()) {
             self.failures.restore(counts);
         }
@@ -78,34 +70,8 @@ impl Replay {
     }
 
     /// Fails the attempt once the running steps have ended.
-    pub(super) fn fail_step(
-        &mut self,
-        completion: u32,
-        failure: Failure,
-        next: Option<Next>,
-        after: Option<RetryAfter>,
-    ) {
+    pub(super) fn fail_step(&mut self, completion: u32, failure: Failure, next: Option<Next>) {
         self.failures.pending.insert(completion, AttemptFailure { failure, next });
-        if let Some(after) = after {
-            let due = after.due(self.now());
-            self.failures.requested.insert(completion, due);
-        }
-    }
-
-    pub(super) fn record_timeout(&mut self, completion: u32, due: Millis) {
-        if self.retry_policy.is_none() {
-            self.failures.timeouts.insert(completion, due);
-        }
-    }
-
-    /// Returns the milliseconds until every failed step may run again. Before level 14, a timer does not wake a flow
-    /// that is backing off, so the wait ends just after the earliest timeout.
-    fn requested_wait(&self) -> Option<u64> {
-        let if_open = |(completion, time): (&u32, &Millis)| self.is_open(*completion).then_some(*time);
-        let requested = self.failures.requested.iter().filter_map(if_open).max()?;
-        let timeout = self.failures.timeouts.iter().filter_map(if_open).min();
-        let due = timeout.map_or(requested, |timeout| requested.min(timeout.plus(1)));
-        Some(due.0.saturating_sub(self.now().0))
     }
 
     pub(crate) fn set_polled_running(&mut self) {
@@ -167,12 +133,7 @@ impl Replay {
         let value = serde_json::to_string(&kept.collect::<BTreeMap<_, _>>()).expect("integers serialize");
         decided.failure.metadata.push(Metadata { key: STEP_FAILURES_METADATA.to_owned(), value });
         self.failures.reported = counts.get(completion).copied();
-        self.failures.wait_min = self.requested_wait();
         Some(decided)
-    }
-
-    pub(in crate::attempt) fn reported_wait_min(&self) -> Option<u64> {
-        self.failures.wait_min
     }
 
     pub(in crate::attempt) fn reported_failures(&self) -> Option<u32> {

@@ -17,7 +17,6 @@ use bytes::Bytes;
 
 use super::{JournalCursor, Outgoing, RecordedCommand, Replay};
 use crate::attempt::Attempt;
-use crate::state::rules::StateLevel;
 
 /// The payload of a gate that may have a value. Its name has the same tag as that of a [`PlainCommand`].
 type ValuedGate = SetState;
@@ -92,18 +91,13 @@ impl Replay {
             // A read that the journal lacks is new code.
             return is_past_gate || read.is_some_and(|id| !self.has_read_range(id));
         }
-        // An earlier build may take the flow over, and would replay the range in stored order.
-        if !self.gates.recorded.contains_key(KEY_ORDER_GATE) && self.state_rules() == StateLevel::BeforeLevel13 {
-            return false;
-        }
         self.open_gate_here(KEY_ORDER_GATE);
         true
     }
 
-    /// See [`STORED_BOUNDS_GATE`]. The gate opens only once no earlier build can take the flow over.
+    /// See [`STORED_BOUNDS_GATE`].
     pub(crate) fn follows_stored_bounds(&mut self) -> bool {
-        let may_open = !self.state_rules().is_before_level_14();
-        (may_open || self.gates.recorded.contains_key(STORED_BOUNDS_GATE)) && self.pass_gate(STORED_BOUNDS_GATE)
+        self.pass_gate(STORED_BOUNDS_GATE)
     }
 
     /// Returns the rest of the name of a recorded gate that starts with `prefix`.

@@ -24,7 +24,7 @@ impl HandledResults {
 }
 
 impl Replay {
-    pub(in crate::attempt) fn set_handled_len(&mut self, len: u32) {
+    pub(super) fn set_handled_len(&mut self, len: u32) {
         self.handled.len = len;
     }
 

@@ -37,7 +37,7 @@ pub(super) fn is_skippable(code: Code) -> bool {
 }
 
 impl Replay {
-    /// Marks `command`, unless an older build may replay the flow.
+    /// Marks `command`, unless the flow began before journals had marks.
     pub(super) fn mark_command(&self, command: &mut RawMessage, step: u32, mistake: String) {
         // Both came with feature level 14.
         if self.facts.has_step_random && command.code.is_command() {

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use abide_model::command::Next;
-use abide_model::error::{BUILD_TOO_OLD, INVALID_REQUEST};
+use abide_model::error::INVALID_REQUEST;
 use abide_model::limits::{LIMIT_PERMITS_MAX, LIMITS_PER_STEP_MAX, PERMITS_PER_INVOCATION_MAX};
 use abide_model::permit::{LimitSpec, PermitRequest, StepRefusal, StepRelease};
 use abide_model::protocol::{Code, Failure, RawMessage};
@@ -12,10 +11,6 @@ use super::acquires::RecordedAcquires;
 use super::unpolled::StepPolls;
 use super::withdrawals::LiveAcquires;
 use super::{OpId, Replay, StartCondition};
-use crate::state::rules::StateLevel;
-
-/// The delay between the attempts of a flow that waits for the upgrade of the cluster, in ms.
-const UPGRADE_RETRY_MS: u64 = 5_000;
 
 /// Maximum steps of one flow that hold or await permits. Further ones wait in the attempt. Half of the limit is left
 /// for [`crate::Flow::acquire`].
@@ -31,8 +26,6 @@ pub(super) struct StepPermits {
     has_requested: bool,
     /// The failures of the steps whose limits are refused, by completion id.
     refused: BTreeMap<u32, Failure>,
-    /// Whether the partition would end the invocation for a limit that it refuses, as it does for a limit of 0.
-    is_before_level_13: bool,
     pub(super) polls: StepPolls,
     pub(super) acquires: RecordedAcquires,
     pub(super) live: LiveAcquires,
@@ -50,30 +43,18 @@ impl StepPermits {
     }
 
     /// Returns the failure of a step whose limits need no request to be refused.
-    fn fault(&self, limits: &[LimitSpec]) -> Option<Failure> {
+    fn fault(limits: &[LimitSpec]) -> Option<Failure> {
         if limits.len() > LIMITS_PER_STEP_MAX {
             let text = format!("a step may have at most {LIMITS_PER_STEP_MAX} limits");
             return Some(Failure::coded(400, INVALID_REQUEST, text));
         }
         // The partition judges a number that is too large, because a step that already waits then keeps its old limit.
-        let is_judged_here = |limit: &&LimitSpec| limit.max <= LIMIT_PERMITS_MAX || self.is_before_level_13;
+        let is_judged_here = |limit: &&LimitSpec| limit.max <= LIMIT_PERMITS_MAX;
         limits.iter().filter(is_judged_here).find_map(LimitSpec::fault)
     }
 }
 
 impl Replay {
-    pub(in crate::attempt) fn set_permit_rules(&mut self, rules: StateLevel) {
-        self.permits.is_before_level_13 = rules == StateLevel::BeforeLevel13;
-    }
-
-    /// Fails the attempt if the partition cannot hold work under a limit of 0 yet.
-    pub(super) fn check_closed(&mut self, limit: &LimitSpec) {
-        if limit.max == 0 && self.permits.is_before_level_13 {
-            let text = format!("limit `{}` has 0 permits, which some nodes do not support: upgrade them", limit.name);
-            self.fail(Failure::coded(503, BUILD_TOO_OLD, text), Some(Next::RetryAfter(UPGRADE_RETRY_MS)));
-        }
-    }
-
     /// Returns the failure that a step has as its result, instead of running.
     pub(crate) fn step_refusal(&self, completion: u32) -> Option<Failure> {
         self.permits.refused.get(&completion).cloned()
@@ -86,7 +67,7 @@ impl Replay {
             return None;
         }
         self.permits.polls.set_polled(completion);
-        if let Some(fault) = self.permits.fault(limits) {
+        if let Some(fault) = StepPermits::fault(limits) {
             self.permits.refused.insert(completion, fault);
         }
         if self.permits.refused.contains_key(&completion) {
@@ -101,10 +82,6 @@ impl Replay {
             None => index == 0 && self.permits.requested.len() >= CLAIMING_STEPS_MAX,
         };
         if !waits && self.steps.is_starting() && self.is_quiet() {
-            self.check_closed(limit);
-            if self.failure.is_some() {
-                return None;
-            }
             self.permits.polls.set_claiming(completion);
             self.permits.requested.insert(completion, index);
             // A request for a changed limit ends the step's later claims.

@@ -31,8 +31,6 @@ impl Replay {
     /// `is_recorded` returns whether the journal reaches the value. A restart or a removed limit can leave commands that
     /// all come before it.
     fn decide(&mut self, value: Encoded, is_recorded: fn(&Self) -> bool) -> Result<Bytes, String> {
-        // Earlier builds can replay only the refusal of a number.
-        let may_refuse = value.has_lost_number || value.loss.is_some() && !self.state_rules().is_before_level_14();
         self.journal.add_sets(value.sets);
         if value.loss.is_none() && !value.is_changed {
             return Ok(value.bytes);
@@ -49,7 +47,7 @@ impl Replay {
             let place = self.journal.find_completion(completion);
             place.and_then(|place| self.journal.commands().nth(place)) == Some(&refusal)
         } else {
-            may_refuse
+            value.has_lost_number || value.loss.is_some()
         };
         if !is_refused {
             return Ok(value.bytes);

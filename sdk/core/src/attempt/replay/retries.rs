@@ -13,7 +13,6 @@ use abide_model::retries::{COUNTED_STEPS_MAX, RetryWake, SHARED_RETRIES_MAX, Ste
 use abide_model::table::Awaiting;
 
 use super::{AttemptFailure, OpId, Replay};
-use crate::retry::RetryPolicy;
 use crate::retry_after::RetryAfter;
 
 /// Replaces a failure's text that the row had no room for.
@@ -49,9 +48,7 @@ pub(super) struct RetrySchedule {
 }
 
 impl Replay {
-    pub(in crate::attempt) fn schedule_retries(&mut self, policy: RetryPolicy, earlier: Option<Box<StepRetries>>) {
-        self.retry_policy = Some(policy);
-        let Some(earlier) = earlier else { return };
+    pub(super) fn restore_retries(&mut self, earlier: StepRetries) {
         let steps = restored(earlier.steps);
         self.failures.restore(steps.values().map(|step| (step.completion, step.failures)).collect());
         self.retries.get_or_insert_default().steps = steps;
@@ -66,7 +63,7 @@ impl Replay {
         next: Option<Next>,
         after: Option<RetryAfter>,
     ) {
-        let Some(policy) = self.retry_policy else { return self.fail_step(completion, failure, next, after) };
+        let Some(policy) = self.retry_policy else { return self.fail_step(completion, failure, next) };
         let now = self.now();
         let due = match next.unwrap_or_else(|| policy.after(failures, self.jitter(failures))) {
             Next::RetryAfter(ms) => {
@@ -74,7 +71,7 @@ impl Replay {
                 now.plus(ms).max(requested).0.min(StepRetry::NEVER - 1)
             }
             Next::Pause(_) => StepRetry::NEVER,
-            last @ Next::Fail(_) => return self.fail_step(completion, failure, Some(last), None),
+            last @ Next::Fail(_) => return self.fail_step(completion, failure, Some(last)),
         };
         let schedule = self.retries.get_or_insert_default();
         schedule.unstored.push(completion);

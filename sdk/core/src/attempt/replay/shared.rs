@@ -21,7 +21,6 @@ use crate::executable::{Executable, Instance};
 use crate::fields::{Fields, StateLayout};
 use crate::polling;
 use crate::state::capture::capture;
-use crate::state::rules::StateLevel;
 
 /// The collections of a shared flow whose struct has any.
 pub(super) struct SharedEntries {
@@ -152,8 +151,7 @@ impl Replay {
         if let Some(answer) = self.take_shared_read(&query)? {
             return Ok(Some(answer));
         }
-        // Earlier builds cannot replay this read.
-        let may_journal = !self.is_replaying() && self.state_rules() >= StateLevel::Level13;
+        let may_journal = !self.is_replaying();
         let Some(shared) = self.entries.shared_mut().filter(|_| may_journal) else { return Ok(None) };
         let Some(newest) = shared.newest(field)? else { return Ok(None) };
         let answer = newest.describe_version(initial);

@@ -26,7 +26,6 @@ use crate::state::capture::{StateReport, capture};
 use crate::state::non_finite::{LOSS_REASON, NonFiniteFields};
 use crate::state::read_back::is_same_state;
 use crate::state::reuse::{JsonOffer, warn_of_size};
-use crate::state::rules::StateLevel;
 use crate::state::upgrade::{LoadedStruct, StateUpgrade, WriterForm};
 use crate::state::writer::StateWriter;
 use saves::SavePhase;
@@ -47,7 +46,6 @@ pub(super) struct StateTracker {
     seen_at: CodePosition,
     /// The struct of an exclusive flow.
     code: Option<StateCode>,
-    rules: StateLevel,
     /// Created for the first change that the journal does not have.
     writer: Option<StateWriter>,
     /// Fields whose initial value is in the journal. A shared flow records all of them at once and sets `introduced`.
@@ -72,8 +70,8 @@ struct StateCode {
 
 impl StateTracker {
     /// Starts from the state as applied now. [`Replay::restore_state`] undoes the flow's own changes in it.
-    pub(super) fn new(fields: Fields) -> Self {
-        Self { stored: fields, ..Self::default() }
+    pub(super) fn new(fields: Fields, bytes_max: Option<u64>) -> Self {
+        Self { stored: fields, bytes_max, ..Self::default() }
     }
 
     pub(super) fn seen(&self) -> &Fields {
@@ -93,7 +91,7 @@ impl StateTracker {
             Some(writer) => writer,
             None => {
                 let object = LoadedStruct { service, layout: *layout, stored: &self.stored, seen: &self.seen };
-                let upgrade = object.upgrade(WriterForm::Flow, self.rules, &self.non_finite)?;
+                let upgrade = object.upgrade(WriterForm::Flow, &self.non_finite)?;
                 initial = self.initial_after(object, &upgrade);
                 StateWriter::new(*layout, self.seen.clone(), upgrade)
             }
@@ -113,7 +111,7 @@ impl StateTracker {
                 let key = Bytes::from(field.clone().into_bytes());
                 messages.push(eager_state(&key, initial.as_ref().unwrap_or(&self.stored)));
             }
-            let is_migration = self.rules >= StateLevel::Level14 && writer.is_converted(&field);
+            let is_migration = writer.is_converted(&field);
             messages.push(set_state(&field, &next, if is_migration { MIGRATION_ENTRY } else { "" }));
         }
         self.writer = Some(writer);
@@ -124,7 +122,7 @@ impl StateTracker {
     /// Returns the upgraded fields if the journal can name them as the flow's initial state. Every replay then starts
     /// with the same values, even if a default is random or a later build changes it.
     fn initial_after(&self, object: LoadedStruct<'_>, upgrade: &StateUpgrade) -> Option<Fields> {
-        if self.rules < StateLevel::Level14 || upgrade.fields == self.stored {
+        if upgrade.fields == self.stored {
             return None;
         }
         // The journal already has the initial values of these fields, in their old form.
@@ -168,8 +166,7 @@ impl StateTracker {
     /// Returns whether the stored fields may lack a default, a migration or a record.
     pub(super) fn is_upgrade_due(&self) -> bool {
         let has_migration = self.code.as_ref().is_some_and(|code| code.layout.migrate.is_some());
-        self.rules >= StateLevel::Level14
-            && self.writer.is_none()
+        self.writer.is_none()
             && (self.is_workflow || self.saves > 0 || !self.stored.is_empty())
             && (has_migration || self.seen != self.stored)
     }
@@ -217,14 +214,6 @@ impl Replay {
             self.ignore_collections(removed);
         }
         Ok(())
-    }
-
-    pub(in crate::attempt) fn set_state_rules(&mut self, rules: StateLevel) {
-        self.state.rules = rules;
-    }
-
-    pub(super) fn state_rules(&self) -> StateLevel {
-        self.state.rules
     }
 
     pub(super) fn restore_state(&mut self) -> Result<(), String> {

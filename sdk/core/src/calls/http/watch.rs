@@ -88,10 +88,9 @@ impl HttpWatch {
         }
         match IngressResponse::read(response, None).await?.into_body(None) {
             // The node has answered a plain call.
-            Ok(_) | Err(TransportError::Failure(_)) => Err(TransportError::Unsupported {
-                what: "a watch",
-                instead: "upgrade the node, or mount `Ingress::live`",
-            }),
+            Ok(_) | Err(TransportError::Failure(_)) => {
+                Err(TransportError::Unsupported { what: "a watch", instead: "mount `Ingress::live`" })
+            }
             Err(refusal) => Err(refusal),
         }
     }

@@ -8,7 +8,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
 use crate::fields::Fields;
-use crate::host::StateLevel;
 use crate::panics::ABORTS;
 use crate::panics::tests::{rely_on, run_turn};
 use crate::prelude::*;
@@ -249,7 +248,7 @@ fn store(field: &str, stored: &str, changed: &Value) -> String {
     let stored = Fields::from([(field.to_owned(), stored.to_owned().into())]);
     let [unwinding, aborting] = [false, true].map(|aborts| {
         ABORTS.set(aborts);
-        let saved = run_turn::<Network>(&stored, StateLevel::Level14, json!({field: changed}).to_string().into());
+        let saved = run_turn::<Network>(&stored, json!({field: changed}).to_string().into());
         String::from_utf8(saved[field].to_vec()).unwrap()
     });
     assert_eq!(unwinding, aborting);

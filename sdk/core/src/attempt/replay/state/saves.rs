@@ -76,7 +76,6 @@ impl StateTracker {
             stored: self.stored.clone(),
             seen: self.seen.clone(),
             code: self.code.clone(),
-            rules: self.rules,
             writer: self.writer.clone(),
             recorded: self.recorded.clone(),
             non_finite: self.non_finite.clone(),
@@ -90,11 +89,6 @@ fn state_bytes(fields: &Fields) -> u64 {
 }
 
 impl Replay {
-    #[inline]
-    pub(in crate::attempt) fn limit_saves(&mut self, bytes_max: u64) {
-        self.state.bytes_max = Some(bytes_max);
-    }
-
     pub(crate) fn begin_save(&mut self) {
         self.state.save = SavePhase::Begun;
         self.state.saves = self.state.saves.saturating_add(1);
@@ -147,10 +141,6 @@ impl Replay {
 
     fn take_refusal(&mut self, fields: &Fields, report: &mut StateReport) -> Option<Failure> {
         self.state.judge_write(fields, report);
-        // Earlier builds cannot replay a flow that continues after such a refusal.
-        if self.state.rules.is_before_level_14() && !self.is_replaying() {
-            return None;
-        }
         let of_entries: Vec<_> = report.collections.iter().filter_map(|it| it.lock().take_refusal()).collect();
         of_entries.into_iter().next().or_else(|| {
             let loss = report.refusal(|field| self.allowed_non_finite(field, fields)).map(|failure| failure.message);
