@@ -2,10 +2,10 @@
 
 use std::cell::Cell;
 
-use abide_model::authorization::{AUTHORIZE_METADATA, AccessOperation};
+use abide_model::authorization::AccessOperation;
 use abide_model::protocol::{Header, caller};
 
-use crate::descriptor::{Options, ServiceDescriptor};
+use crate::descriptor::ServiceDescriptor;
 
 thread_local! {
     /// Whether a handler on this thread has read its caller since the last [`take_caller_read`].
@@ -156,8 +156,7 @@ impl ServiceDescriptor {
     /// that only an earlier version has.
     #[must_use]
     pub fn authorizes(&self, handler: Option<usize>) -> bool {
-        let is_marked = |options: &Options| options.metadata.contains_key(AUTHORIZE_METADATA);
-        is_marked(&self.options) || handler.is_some_and(|handler| is_marked(&self.handlers[handler].options))
+        self.options.authorize || handler.is_some_and(|handler| self.handlers[handler].options.authorize)
     }
 
     /// Returns whether the service or any of its handlers has the option `authorize`.

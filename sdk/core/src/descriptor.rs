@@ -1,5 +1,7 @@
 //! The description of a bound service: its kind, handlers and options.
 
+mod metadata;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -45,7 +47,10 @@ pub struct Rate {
 pub const CREDENTIALS: [&str; 3] = abide_model::protocol::credentials::NAMES;
 
 /// The options of a service or handler. Handler options override service options, which override the node's settings.
+///
+/// Later releases may add fields, so start from [`Options::default`] and assign those that you need.
 #[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
 pub struct Options {
     /// The retry policy for failed attempts.
     pub retry: Option<RetryPolicy>,
@@ -77,12 +82,23 @@ pub struct Options {
     pub abort: Option<Duration>,
     /// Whether attempts fetch state on demand instead of receiving it at the start. Deployments only.
     pub lazy_state: Option<bool>,
+    /// The role or claim that an outside caller needs.
+    pub require: Option<String>,
+    /// Whether an `authorize` function decides on requests from outside.
+    pub authorize: bool,
+    /// Whether a native read needs no token. It then ignores its service's `require`. Handlers only.
+    pub anonymous: bool,
+    /// The indexes that need no token. Services only.
+    pub anonymous_indexes: Vec<String>,
+    /// Whether a step may start before the results of earlier steps commit. Off by default.
+    pub eager_steps: Option<bool>,
+    /// Whether the handler returns a [`crate::LogPage`], which clients can follow. Handlers only.
+    pub stream: bool,
+    /// The names that a renamed service or handler received after its stored one. Handlers do not inherit them.
+    pub later_names: Vec<String>,
     /// The author's annotations for tools. Handlers do not inherit them from their service.
     ///
-    /// The key `abide.require` holds the option `require`. On a service, it applies to all handlers without their own.
-    /// The key `abide.authorize` marks the option `authorize`.
-    /// The key `abide.eager_steps` holds the option `eager_steps`, and is inherited like `abide.require`.
-    /// The key `abide.names` holds the later names of a renamed service or handler, separated by commas.
+    /// A key such as `abide.require` sets the option of that name, because a deployment has no other way to declare it.
     pub metadata: BTreeMap<String, String>,
 }
 
@@ -104,6 +120,13 @@ impl Options {
             inactivity: self.inactivity.or(wider.inactivity),
             abort: self.abort.or(wider.abort),
             lazy_state: self.lazy_state.or(wider.lazy_state),
+            require: self.require.as_ref().or(wider.require.as_ref()).cloned(),
+            authorize: self.authorize || wider.authorize,
+            anonymous: self.anonymous,
+            anonymous_indexes: self.anonymous_indexes.clone(),
+            eager_steps: self.eager_steps.or(wider.eager_steps),
+            stream: self.stream,
+            later_names: self.later_names.clone(),
             metadata: self.metadata.clone(),
         }
     }

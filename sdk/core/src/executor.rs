@@ -259,7 +259,7 @@ impl<T: Handlers> Executor<T> {
     /// Creates an executor that gets instances from `make`.
     #[must_use]
     pub fn with(make: impl Fn(&Fields) -> Result<T, StateError> + Send + Sync + 'static) -> Self {
-        let descriptor = ServiceDescriptor {
+        let mut descriptor = ServiceDescriptor {
             name: T::NAME.to_owned(),
             kind: T::KIND,
             version: T::VERSION.to_owned(),
@@ -267,6 +267,11 @@ impl<T: Handlers> Executor<T> {
             handlers: T::handlers(),
             documentation: T::DOCUMENTATION.map(str::to_owned),
         };
+        // A handwritten implementation may restrict its callers through metadata, and must not lose that.
+        descriptor.options.apply_metadata();
+        for handler in &mut descriptor.handlers {
+            handler.options.apply_metadata();
+        }
         Self { descriptor, make: Arc::new(make), origin: Origin::Prepared, provided: None }
     }
 

@@ -20,7 +20,6 @@ pub use crate::attempt::{
 pub use crate::changed_values::{ChangedValue, changed_values};
 pub use crate::collection::fit::{CollectionField, EntryFit, collection_fields};
 pub use crate::collection::inline::inline_entries;
-pub use crate::collection::page::STREAM_METADATA;
 pub use crate::collection::source::EntrySource;
 pub use crate::executable::{Executable, FlowFuture, Instance, Remote};
 pub use crate::index::declaration::IndexDeclaration;

@@ -88,7 +88,7 @@ impl Mailer {
     }
 }
 
-/// Says all that can be said.
+/// Says all that can be wider.
 #[object(
     version = "2026-11",
     retention = "7d",
@@ -202,39 +202,59 @@ fn options_follow_the_attributes() {
     let session = registry.get("Session").unwrap().descriptor().clone();
     assert_eq!(session.version, "2026-11");
     let day = Duration::from_secs(86_400);
-    let said = Options {
-        retry: Some(RetryPolicy { initial: Duration::from_secs(2), ..RetryPolicy::default() }),
-        retention: Some(7 * day),
-        journal_retention: Some(day),
-        state_ttl: Some(30 * day),
-        priority: Some(Priority::Low),
-        request_priority: Some(true),
-        credentials: Some(&["authorization", "cookie"]),
-        concurrency: Some(10),
-        rate: Some(Rate { count: 100, per: Duration::from_secs(1) }),
-        key_rate: Some(Rate { count: 10, per: Duration::from_secs(30) }),
-        ..Options::default()
-    };
-    assert_eq!((&session.options, &session.options_of(1)), (&said, &said));
-    let own = Options {
-        retry: Some(RetryPolicy::attempts(1)),
-        retention: Some(day / 24),
-        journal_retention: Some(Duration::ZERO),
-        state_ttl: None,
-        priority: Some(Priority::High),
-        request_priority: Some(false),
-        credentials: Some(&[]),
-        concurrency: Some(2),
-        rate: Some(Rate { count: 5, per: Duration::from_secs(60) }),
-        key_rate: Some(Rate { count: 1, per: Duration::from_millis(500) }),
-        ..Options::default()
-    };
+    let mut wider = Options::default();
+    wider.retry = Some(RetryPolicy { initial: Duration::from_secs(2), ..RetryPolicy::default() });
+    wider.retention = Some(7 * day);
+    wider.journal_retention = Some(day);
+    wider.state_ttl = Some(30 * day);
+    wider.priority = Some(Priority::Low);
+    wider.request_priority = Some(true);
+    wider.credentials = Some(&["authorization", "cookie"]);
+    wider.concurrency = Some(10);
+    wider.rate = Some(Rate { count: 100, per: Duration::from_secs(1) });
+    wider.key_rate = Some(Rate { count: 10, per: Duration::from_secs(30) });
+    assert_eq!((&session.options, &session.options_of(1)), (&wider, &wider));
+    let mut own = Options::default();
+    own.retry = Some(RetryPolicy::attempts(1));
+    own.retention = Some(day / 24);
+    own.journal_retention = Some(Duration::ZERO);
+    own.priority = Some(Priority::High);
+    own.request_priority = Some(false);
+    own.credentials = Some(&[]);
+    own.concurrency = Some(2);
+    own.rate = Some(Rate { count: 5, per: Duration::from_secs(60) });
+    own.key_rate = Some(Rate { count: 1, per: Duration::from_millis(500) });
     assert_eq!(session.handlers[0].options, own);
-    assert_eq!(session.options_of(0), Options { state_ttl: Some(30 * day), ..own });
+    own.state_ttl = Some(30 * day);
+    assert_eq!(session.options_of(0), own);
     let mailer = registry.get("Mailer").unwrap().descriptor().clone();
-    let retry = Some(RetryPolicy { max_attempts: Some(3), ..RetryPolicy::default() });
-    let rate = Some(Rate { count: 100, per: Duration::from_secs(1) });
-    assert_eq!(mailer.options, Options { retry, concurrency: Some(10), rate, ..Options::default() });
+    let mut expected = Options::default();
+    expected.retry = Some(RetryPolicy { max_attempts: Some(3), ..RetryPolicy::default() });
+    expected.concurrency = Some(10);
+    expected.rate = Some(Rate { count: 100, per: Duration::from_secs(1) });
+    assert_eq!(mailer.options, expected);
+}
+
+#[service(require = "billing", eager_steps = true)]
+struct Invoices;
+
+#[handlers]
+impl Invoices {
+    #[handler(was = "issue", require = "admin", eager_steps = false)]
+    async fn create(&self, _cx: &mut Flow) {}
+
+    async fn remind(&self, _cx: &mut Flow) {}
+}
+
+#[test]
+fn options_of_access_and_names_are_fields_that_handlers_inherit() {
+    let registry = Registry::builder().bind::<Invoices>().build();
+    let invoices = registry.get("Invoices").unwrap().descriptor().clone();
+    let [create, remind] = [0, 1].map(|handler| invoices.options_of(handler));
+    assert_eq!((create.require.as_deref(), create.eager_steps), (Some("admin"), Some(false)));
+    assert_eq!((remind.require.as_deref(), remind.eager_steps), (Some("billing"), Some(true)));
+    assert_eq!(create.later_names, ["create"]);
+    assert!(invoices.options.metadata.is_empty() && create.metadata.is_empty());
 }
 
 #[test]

@@ -78,7 +78,7 @@ impl HandlerArgs {
             }
             Ok(())
         } else if meta.path.is_ident("anonymous") {
-            self.run.set(meta, "anonymous", quote!("true"))
+            self.run.set(meta, "anonymous", quote!(true))
         } else if meta.path.is_ident("state_ttl") {
             Err(meta.error("state belongs to the object, not to a handler: write `#[object(state_ttl = \"…\")]`"))
         } else if self.run.read(meta)? {
@@ -132,11 +132,11 @@ impl RunOptions {
         self.set(meta, "state_ttl", ttl)
     }
 
-    /// Lists the type's indexes with the option `anonymous`, because `IndexDeclaration` cannot get a field.
+    /// Lists the type's indexes with the option `anonymous`.
     pub(crate) fn set_anonymous_indexes(&mut self, names: impl Iterator<Item = String>) {
-        let names = names.collect::<Vec<_>>().join(",");
+        let names: Vec<_> = names.collect();
         if !names.is_empty() {
-            self.fields.push(("anonymous_indexes", quote!(#names)));
+            self.fields.push(("anonymous_indexes", strings(&names)));
         }
     }
 
@@ -165,31 +165,37 @@ impl RunOptions {
     /// The expression of an `abide::service::Options`.
     pub(crate) fn expression(&self) -> TokenStream {
         let support = quote!(::abide::__private::macro_support);
-        // `Options` is public and cannot get a field, so newer options and the later names are metadata.
-        let mut fields = Vec::new();
-        let mut metadata = Vec::new();
+        let mut assignments = Vec::new();
         for (field, value) in &self.fields {
-            if matches!(*field, "require" | "anonymous" | "anonymous_indexes") {
-                let key = format!("abide.{field}");
-                metadata.push(quote!((#key.into(), #value.into())));
-            } else if *field == "authorize" {
-                metadata.push(quote!(("abide.authorize".into(), "true".into())));
-            } else if *field == "eager_steps" {
-                metadata.push(quote!(("abide.eager_steps".into(), ::core::stringify!(#value).into())));
-            } else {
-                let field = proc_macro2::Ident::new(field, proc_macro2::Span::call_site());
-                fields.push(quote!(#field: ::core::option::Option::Some(#value)));
-            }
+            let value = match *field {
+                "anonymous" | "anonymous_indexes" => value.clone(),
+                "authorize" => quote!(true),
+                "require" => quote!(::core::option::Option::Some(::std::string::String::from(#value))),
+                _ => quote!(::core::option::Option::Some(#value)),
+            };
+            let field = proc_macro2::Ident::new(field, proc_macro2::Span::call_site());
+            assignments.push(quote!(__options.#field = #value;));
         }
         if !self.later_names.is_empty() {
-            let names = self.later_names.join(",");
-            metadata.push(quote!(("abide.names".into(), #names.into())));
+            let names = strings(&self.later_names);
+            assignments.push(quote!(__options.later_names = #names;));
         }
-        if !metadata.is_empty() {
-            fields.push(quote!(metadata: [#(#metadata),*].into()));
+        let default = quote!(<#support::Options as ::core::default::Default>::default());
+        if assignments.is_empty() {
+            return default;
         }
-        quote!(#support::Options { #(#fields,)* ..::core::default::Default::default() })
+        // `Options` is non-exhaustive, so other crates cannot write its literal.
+        quote!({
+            let mut __options = #default;
+            #(#assignments)*
+            __options
+        })
     }
+}
+
+/// The expression of a `Vec<String>`.
+fn strings(texts: &[String]) -> TokenStream {
+    quote!(::std::vec![#(::std::string::String::from(#texts)),*])
 }
 
 /// A version: `2`, `"2"` or `"2026-11"`.

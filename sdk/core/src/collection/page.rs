@@ -9,9 +9,6 @@ use super::Log;
 use crate::descriptor::{HandlerResult, Options};
 use crate::log_page::{EpochStart, LogPage};
 
-/// The key in [`Options::metadata`] that marks a handler as a stream.
-pub const STREAM_METADATA: &str = "abide.stream";
-
 const PAGE_ENTRIES_MAX: usize = 1_000;
 /// A page ends after the entry that reaches this size, in bytes.
 const PAGE_BYTES_SOFT_MAX: usize = 256 << 10;
@@ -47,7 +44,7 @@ fn epochs<T>(log: &Log<T>) -> Result<Vec<EpochStart>, Failure> {
 /// Adds the mark of a stream.
 #[must_use]
 pub fn as_stream(mut options: Options) -> Options {
-    options.metadata.insert(STREAM_METADATA.to_owned(), "true".to_owned());
+    options.stream = true;
     options
 }
 

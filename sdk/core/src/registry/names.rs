@@ -2,16 +2,12 @@
 //!
 //! Rows, invocation ids and journals contain the first name, and so does the descriptor. A rename therefore changes
 //! nothing that is stored, and a build that knows only the first name can run beside a later one. The later names are
-//! metadata.
+//! in [`Options::later_names`].
 
 use crate::descriptor::{HandlerDescriptor, Options, ServiceDescriptor};
 
-/// The metadata key that the option `was` sets. Its value lists the later names, separated by commas.
-const NAMES_METADATA: &str = "abide.names";
-
 fn names<'a>(stored: &'a str, options: &'a Options) -> impl Iterator<Item = &'a str> {
-    let later = options.metadata.get(NAMES_METADATA).into_iter().flat_map(|names| names.split(','));
-    std::iter::once(stored).chain(later)
+    std::iter::once(stored).chain(options.later_names.iter().map(String::as_str))
 }
 
 impl ServiceDescriptor {

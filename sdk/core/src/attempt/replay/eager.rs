@@ -12,7 +12,7 @@
 //! | a failed step, a cancellation, a dropped operation | The step may compensate, and a replay might not. |
 
 use abide_model::limits::{UNCOMMITTED_STEP_BYTES_MAX, UNCOMMITTED_STEPS_MAX};
-use abide_model::protocol::{Code, EAGER_STEPS_METADATA, RawMessage};
+use abide_model::protocol::{Code, RawMessage};
 
 use crate::descriptor::ServiceDescriptor;
 
@@ -37,9 +37,8 @@ pub(super) struct EagerWindow {
 impl EagerWindow {
     /// Reads the option of the handler at index `handler`, or else that of its service.
     pub(super) fn configure(&mut self, service: &ServiceDescriptor, handler: usize) {
-        let own = service.handlers.get(handler).and_then(|handler| handler.options.metadata.get(EAGER_STEPS_METADATA));
-        let option = own.or_else(|| service.options.metadata.get(EAGER_STEPS_METADATA));
-        self.is_enabled = option.is_some_and(|value| value == "true");
+        let own = service.handlers.get(handler).and_then(|handler| handler.options.eager_steps);
+        self.is_enabled = own.or(service.options.eager_steps).unwrap_or(false);
     }
 
     pub(super) fn is_enabled(&self) -> bool {
