@@ -231,7 +231,8 @@ fn only_random_defaults_add_an_entry_which_earlier_releases_read_as_a_gate() {
 #[test]
 fn random_default_that_json_cannot_set_is_a_mistake() {
     let mut world = World::new::<Kiosk>("print", json(json!({ "kind": "Voucher" })));
-    assert_eq!(world.run(), Ended::Done);
+    let mut attempt = world.start();
+    assert_eq!(world.drive(&mut attempt, u32::MAX), Ended::Done);
     assert!(attempt.take_mistake().unwrap().contains("PrintJob` has a random default"));
 }
 

@@ -88,7 +88,7 @@ impl Mailer {
     }
 }
 
-/// Says all that can be wider.
+/// Sets every option that a handler can inherit.
 #[object(
     version = "2026-11",
     retention = "7d",

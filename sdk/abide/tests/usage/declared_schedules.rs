@@ -30,7 +30,7 @@ fn schedule(name: &str, handler: &str) -> Schedule {
 async fn start(dir: &Path, schedules: impl IntoIterator<Item = Schedule>) -> Result<Running, StartError> {
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let mut config = Config::default();
-config.data = dir.join("data");
+    config.data = dir.join("data");
     config.ingress.addr = any_port;
     config.admin.addr = any_port;
     config.peer.addr = any_port;

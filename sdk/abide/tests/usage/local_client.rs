@@ -58,7 +58,7 @@ impl Desk {
 async fn start(data: &Path) -> Running {
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let mut config = Config::default();
-config.data = data.join("node");
+    config.data = data.join("node");
     config.ingress.addr = any_port;
     config.admin.addr = any_port;
     config.peer.addr = any_port;
