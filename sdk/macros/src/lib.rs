@@ -13,6 +13,7 @@ mod awaits;
 mod boxed;
 mod client;
 mod dispatch;
+mod duration;
 mod entity;
 mod handler_error;
 mod handlers;
@@ -45,7 +46,7 @@ use proc_macro::TokenStream;
 /// a dependency.
 ///
 /// # Options
-/// All are optional. Durations are `500ms`, `10s`, `5m`, `2h`, `7d`; rates `100/s`, `5/m`, `10/30s`.
+/// All are optional. Durations are `500ms`, `10s`, `5m`, `1h 30m`, `7d`; rates `100/s`, `5/m`, `10/30s`.
 ///
 /// | option | meaning |
 /// |---|---|

@@ -1,12 +1,15 @@
 //! Parses doc comments and the options of `#[handler(…)]`, including those shared with `#[object]`, `#[service]` and
 //! `#[workflow]`.
 
+use std::time::Duration;
+
 use proc_macro2::TokenStream;
 use quote::{ToTokens as _, quote};
 use syn::meta::ParseNestedMeta;
 use syn::spanned::Spanned as _;
 use syn::{Attribute, Error, Expr, ExprArray, ExprLit, Lit, LitBool, LitFloat, LitInt, LitStr, Meta, Result};
 
+use crate::duration;
 use crate::signature::Shape;
 
 type ValueParser = fn(&ParseNestedMeta<'_>) -> Result<TokenStream>;
@@ -300,19 +303,10 @@ const CREDENTIALS: [&str; 3] = ["authorization", "proxy-authorization", "cookie"
 
 fn duration_of(meta: &ParseNestedMeta<'_>) -> Result<TokenStream> {
     let text: LitStr = meta.value()?.parse()?;
-    let millis = millis(&text.value()).ok_or_else(|| {
-        Error::new(text.span(), "not a duration: write for example \"500ms\", \"10s\", \"5m\", \"2h\", \"7d\"")
+    let length = duration::parse(&text.value()).ok_or_else(|| {
+        Error::new(text.span(), "not a duration: write for example \"500ms\", \"10s\", \"5m\", \"1h 30m\", \"7d\"")
     })?;
-    Ok(quote!(::core::time::Duration::from_millis(#millis)))
-}
-
-/// Milliseconds of a text such as `500ms`, `10s`, `5m`, `2h` or `1d`.
-fn millis(text: &str) -> Option<u64> {
-    const UNITS: [(&str, u64); 5] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-    UNITS.iter().find_map(|(unit, millis)| {
-        let count: u64 = text.strip_suffix(unit)?.trim_end().parse().ok()?;
-        count.checked_mul(*millis)
-    })
+    Ok(duration::expression(length))
 }
 
 /// The expression of a `Rate` such as `100/s`, `5/m` or `10/30s`.
@@ -323,12 +317,12 @@ fn rate(text: &LitStr) -> Result<TokenStream> {
         let count: u32 = count.trim().parse().ok().filter(|count| *count > 0)?;
         let per = per.trim();
         let one = per.starts_with(|c: char| c.is_ascii_alphabetic()).then(|| format!("1{per}"));
-        let per = millis(one.as_deref().unwrap_or(per)).filter(|per| *per > 0)?;
-        Some((count, per))
+        let per = duration::parse(one.as_deref().unwrap_or(per)).filter(|per| *per >= Duration::from_millis(1))?;
+        Some((count, duration::expression(per)))
     });
     let (count, per) = parsed
         .ok_or_else(|| Error::new(text.span(), "not a rate: write for example \"100/s\", \"5/m\" or \"10/30s\""))?;
-    Ok(quote!(#support::Rate { count: #count, per: ::core::time::Duration::from_millis(#per) }))
+    Ok(quote!(#support::Rate { count: #count, per: #per }))
 }
 
 /// The path at `meta`: `migrate = upgrade` or `migrate = "path::to::upgrade"`.
@@ -377,6 +371,14 @@ mod tests {
                 crate::dispatch::HandlerMethod::read(&parse_quote!(S), &mut syn::parse_str(method).unwrap(), false);
             assert!(read.err().unwrap().to_string().contains(advice), "{method}");
         }
+    }
+
+    #[test]
+    fn duration_with_two_units_works_in_every_option() {
+        let attribute = parse_quote!(#[handler(retention = "1h 30m", rate = "5/1h 30m", retry(initial = "1h 30m"))]);
+        let parsed = HandlerArgs::take(&mut vec![attribute]).unwrap().unwrap();
+        assert_eq!(parsed.run.expression().to_string().matches("5400u64").count(), 3);
+        assert!(rate(&parse_quote!("5/10us")).is_err());
     }
 
     #[test]
