@@ -6,7 +6,8 @@ use abide_model::limits::{BODY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_M
 use abide_model::protocol::scope::{self, Scope};
 use abide_model::protocol::{Failure, Header};
 use abide_model::trace::set_traceparent;
-use abide_sdk::service::{Executable, Kind, Options};
+use abide_sdk::host::Executable;
+use abide_sdk::service::{Kind, Options};
 use bytes::Bytes;
 
 /// A request to invoke a handler.

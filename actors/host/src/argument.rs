@@ -10,7 +10,7 @@ use abide_model::command::{Invoke, Outcome, OutcomeKind, Target};
 use abide_model::effect::Work;
 use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::protocol::Failure;
-use abide_sdk::service::Executable;
+use abide_sdk::host::Executable;
 use bytes::Bytes;
 
 use crate::containment::{Containment, marker};

@@ -12,8 +12,8 @@ use abide_model::error::{HANDLER_PANIC, NO_CODE, STATE_MISMATCH};
 use abide_model::hold::CodePhase;
 use abide_model::id::InvocationId;
 use abide_model::protocol::{Failure, Header, caller};
-use abide_sdk::__private::{EntrySource, has_read_only_token_headers, take_caller_read};
 use abide_sdk::AccessRequest;
+use abide_sdk::host::{EntrySource, has_read_only_token_headers, take_caller_read};
 use abide_sdk::service::Fields;
 use bytes::Bytes;
 

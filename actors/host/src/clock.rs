@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use abide_model::id::Millis;
-use abide_sdk::attempt::Clock;
+use abide_sdk::host::Clock;
 
 pub(crate) fn system() -> Millis {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

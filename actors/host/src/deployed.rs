@@ -15,9 +15,7 @@ use abide_model::id::InvocationId;
 use abide_model::protocol::{Code, Failure, Input, PLACE_METADATA, RawMessage, STACK_METADATA, Value};
 use abide_model::table::JournalRow;
 use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext, TraceParent};
-use abide_sdk::__private::RemoteFailure;
-use abide_sdk::attempt::{AttemptStart, Weight};
-use abide_sdk::service::Executable;
+use abide_sdk::host::{AttemptStart, Executable, RemoteFailure};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -196,16 +194,17 @@ impl<P: Port> DeployedTurn<P> {
         loop {
             let now = self.env.now();
             let start = AttemptStart {
-                id: request.id,
                 key: request.key.map(str::to_owned),
                 shared: draft.is_shared(),
                 fields: draft.fields().clone(),
-                journal: journal.iter().map(|entry| JournalRow::new(entry.clone(), now)).collect(),
                 failures,
-                clock: Rc::clone(&self.env.clock),
                 // Mailbox entries lack the key, and a handler must see the same request on either path.
                 idempotency_key: None,
-                weight: Weight::default(),
+                ..AttemptStart::new(
+                    request.id,
+                    journal.iter().map(|entry| JournalRow::new(entry.clone(), now)).collect(),
+                    Rc::clone(&self.env.clock),
+                )
             };
             for message in remote.turn(start, self.handler, span).await? {
                 match message.code {

@@ -12,9 +12,8 @@ use abide_model::hold::{CodeSite, Hold, HoldCause};
 use abide_model::id::{Millis, PartitionId, PartitionKey};
 use abide_model::index::IndexDefinition;
 use abide_model::protocol::Failure;
-use abide_sdk::__private::QuerySlot;
-use abide_sdk::attempt::Clock;
-use abide_sdk::service::{Executable, HandlerDescriptor, Kind, Options, Registry, RetryPolicy};
+use abide_sdk::host::{Clock, Executable, QuerySlot};
+use abide_sdk::service::{HandlerDescriptor, Kind, Options, Registry, RetryPolicy};
 use bytes::Bytes;
 
 use crate::clock::NodeClock;

@@ -9,7 +9,7 @@ use abide_model::handover::DrainMode;
 use abide_model::hold::CodeSite;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use abide_model::table::JournalRow;
-use abide_sdk::attempt::{LatestState, StoredJournal, Weight};
+use abide_sdk::host::{LatestState, StoredJournal, Weight};
 
 use crate::port::DirectCall;
 

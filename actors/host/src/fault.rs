@@ -4,7 +4,7 @@ use abide_model::command::{Next, Target};
 use abide_model::error::{HANDLER_PANIC, NO_CODE, STATE_MISMATCH};
 use abide_model::limits;
 use abide_model::protocol::{Failure, Metadata, PLACE_METADATA};
-use abide_sdk::__private::needs_other_code;
+use abide_sdk::host::needs_other_code;
 use abide_sdk::service::StateError;
 
 use crate::guard::CaughtPanic;

@@ -32,8 +32,7 @@ use abide_model::id::InvocationId;
 use abide_model::protocol::Failure;
 use abide_model::table::{Awaiting, JournalRow};
 use abide_model::trace::TraceContext;
-use abide_sdk::__private::{StateLevel, needs_other_code};
-use abide_sdk::attempt::{Attempt, AttemptError, AttemptStart, Execution};
+use abide_sdk::host::{Attempt, AttemptError, AttemptStart, Execution, needs_other_code};
 
 use crate::argument;
 use crate::authorize;
@@ -346,22 +345,36 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
     let clock = Rc::clone(&env.clock);
     let id = work.id;
     let key = target.key;
-    let start = AttemptStart { id, key, shared, fields, journal, failures, clock, idempotency_key, weight };
+    let start = AttemptStart {
+        key,
+        shared,
+        fields,
+        failures,
+        idempotency_key,
+        weight,
+        ..AttemptStart::new(id, journal, clock)
+    };
     if let Some(remote) = service.executable.remote() {
         let span = TraceContext::of(&work.headers).map(|it| it.traceparent(it.attempt_span(id, attempt)));
         let attempt = remote.begin(start, stored.as_ref(), handler, span);
         return attempt.map(Guarded::new).map_err(|reason| AttemptFault::error(Failure::new(500, reason)));
     }
-    let load = || Attempt::start_stored(start, stored, collections, &service.executable, handler);
+    let start = AttemptStart {
+        stored,
+        collections,
+        latest,
+        queries: Some(Rc::clone(&env.queries)),
+        incarnation: work.incarnation,
+        handled_len,
+        last_failure,
+        retry: Some(service.options(handler).retry.unwrap_or(env.settings.retry)),
+        retries,
+        state_bytes_max: Some(env.settings.cluster_rules.state_bytes_max()),
+        ..start
+    };
+    let load = || Attempt::start(start, &service.executable, handler);
     match marker::in_phase(CodePhase::Load, || catch(load)) {
-        Ok(Ok(attempt)) => {
-            let attempt = attempt.with_state_rules(StateLevel::Level14).with_latest_state(latest);
-            let attempt = attempt.with_queries(Rc::clone(&env.queries)).with_incarnation(work.incarnation);
-            let mut attempt = attempt.retrying(last_failure.as_ref()).with_handled_len(handled_len);
-            attempt.schedule_retries(service.options(handler).retry.unwrap_or(env.settings.retry), retries);
-            attempt.limit_saves(env.settings.cluster_rules.state_bytes_max());
-            Ok(Guarded::new(Box::new(attempt)))
-        }
+        Ok(Ok(attempt)) => Ok(Guarded::new(Box::new(attempt))),
         Ok(Err(AttemptError::State(error))) if needs_other_code(&error) => Err(AttemptFault::state(&error)),
         Ok(Err(error)) => {
             let failure = error.failure();

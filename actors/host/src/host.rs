@@ -10,7 +10,7 @@ use abide_model::handover::InterruptReason;
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
 use abide_model::protocol::Failure;
 use abide_model::table::Awaiting;
-use abide_sdk::__private::QuerySlot;
+use abide_sdk::host::QuerySlot;
 use abide_sdk::service::Registry;
 use actix::Actor;
 use metrics::Counter;

@@ -240,7 +240,8 @@ mod tests {
     fn delayed_or_limited_request_spreads() {
         let delayed = HandlerRequest { execute_at: Millis(1), ..HandlerRequest::default() };
         assert_eq!(node(16).near_node(&delayed, &Options::default(), || 0), None);
-        let limited = Options { concurrency: Some(2), ..Options::default() };
+        let mut limited = Options::default();
+        limited.concurrency = Some(2);
         assert_eq!(node(16).near_node(&HandlerRequest::default(), &limited, || 0), None);
     }
 

@@ -11,8 +11,8 @@ use abide_model::protocol::scope::{self, Scope};
 use abide_model::protocol::{Call, Code, Failure, OneWayCall, RawMessage};
 use abide_model::scope_rule;
 use abide_model::transaction;
+use abide_sdk::host::OutgoingSend;
 use abide_sdk::service::Kind;
-use abide_sdk::turn::OutgoingSend;
 use bytes::Bytes;
 
 use crate::admission::{HandlerRequest, admit};

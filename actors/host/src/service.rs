@@ -11,7 +11,7 @@ use abide_model::collection::StoredCollections;
 use abide_model::command::{Access, AttemptFailed, Body, Invoke, Next, Outcome, Turn};
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId};
-use abide_sdk::__private::{EntrySource, READERS};
+use abide_sdk::host::{EntrySource, READERS};
 use bytes::Bytes;
 
 use crate::argument;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use abide_model::id::Millis;
 use abide_model::limits::{RETENTION_DEFAULT_MS, TURN_BYTES_MAX};
-use abide_sdk::__private::QuerySlot;
+use abide_sdk::host::QuerySlot;
 use abide_sdk::service::RetryPolicy;
 
 use crate::admission::Retention;

@@ -10,7 +10,8 @@ use abide_model::protocol::scope::Scope;
 use abide_model::trace::set_traceparent;
 use abide_model::transaction::{HANDLER, PartAddress, PartLink, PartRequest, SERVICE, idempotent_id, key_order};
 use abide_sdk::Registry;
-use abide_sdk::service::{Executable, Kind};
+use abide_sdk::host::Executable;
+use abide_sdk::service::Kind;
 use bytes::Bytes;
 
 use crate::admission::{self, HandlerRequest, Retention};

@@ -13,9 +13,9 @@ use abide_model::index::{IndexDefinition, claim};
 use abide_model::limits::{RESULT_BYTES_MAX, SENDS_PER_TURN_MAX, STATE_VALUE_BYTES_MAX};
 use abide_model::protocol::{Failure, Header};
 use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext};
-use abide_sdk::__private::{Baseline, EntrySource, SavedState, StateLevel};
-use abide_sdk::service::{Fields, Instance};
-use abide_sdk::turn::{Read, Turn, TurnCancel, TurnStart};
+use abide_sdk::host::{Baseline, EntrySource, Instance, SavedState, TurnCancel, TurnStart};
+use abide_sdk::service::Fields;
+use abide_sdk::{Read, Turn};
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -153,7 +153,7 @@ fn run_turn<P: Port>(
     let executable = service.executable.as_ref();
     let ran = catch(|| {
         let broken = |error| TurnError::Broken(AttemptFault::state(&error));
-        baseline.take(executable, instance.as_ref(), before, StateLevel::Level14).map_err(broken)?;
+        baseline.take(executable, instance.as_ref(), before).map_err(broken)?;
         let mut cx = Turn::new(start(env, request));
         let result = instance.turn(handler, &mut cx, request.input.clone());
         let cancels = cx.take_cancels();
@@ -312,7 +312,7 @@ fn observed<P: Port, T>(
     let tracer = env.settings.tracer.as_ref();
     let sampled = tracer.and_then(|tracer| Some((tracer, TraceContext::of(request.headers)?, now_us())));
     // A handler that panicked may have left the mark set.
-    let _ = abide_sdk::__private::take_caller_read();
+    let _ = abide_sdk::host::take_caller_read();
     RequestStage::AttemptStarted { attempt: None }.log(request.id, request.target);
     let result = LogScope::new(request.id, request.headers).run(attempt);
     if let Err(TurnError::Broken(fault)) = &result {

@@ -5,7 +5,7 @@
 use abide_model::command::Invoke;
 use abide_model::error::{NO_CODE, NO_DEPLOYMENT};
 use abide_model::protocol::{Failure, Header};
-use abide_sdk::service::Executable;
+use abide_sdk::host::Executable;
 
 pub use crate::deployed::direct_time_of;
 use crate::port::Refusal;

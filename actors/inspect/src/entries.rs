@@ -8,7 +8,7 @@ use abide_model::collection::{CollectionId, CollectionRow, KEY_END, index_key, r
 use abide_model::id::ObjectId;
 use abide_model::table::{Entries, ObjectRow, Objects, States};
 use abide_model::view::{RawView, ReadError, RowKey, View as _};
-use abide_sdk::__private::inline_entries;
+use abide_sdk::host::inline_entries;
 use bytes::Bytes;
 
 use crate::{Budget, visit};

@@ -15,9 +15,8 @@ use abide_model::protocol::{
     ProposeRunCompletion, RawMessage, STACK_METADATA, Suspension,
 };
 use abide_model::table::{Awaiting, JournalRow};
-use abide_sdk::__private::RemoteFailure;
-use abide_sdk::attempt::monitor::{MonitoredStep, StepMonitor};
-use abide_sdk::attempt::{Execution, Progress};
+use abide_sdk::host::monitor::{MonitoredStep, StepMonitor};
+use abide_sdk::host::{Execution, Progress, RemoteFailure};
 
 use crate::buffered::BufferedMessages;
 use crate::endpoint::LaunchedAttempt;

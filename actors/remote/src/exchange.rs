@@ -14,7 +14,7 @@ use abide_model::command::Next;
 use abide_model::error::TOO_LARGE;
 use abide_model::id::InvocationId;
 use abide_model::protocol::{Code, Failure};
-use abide_sdk::__private::RemoteFailure;
+use abide_sdk::host::RemoteFailure;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};

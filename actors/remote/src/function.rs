@@ -8,7 +8,7 @@ use std::time::Duration;
 use abide_model::command::Next;
 use abide_model::error::TOO_LARGE;
 use abide_model::protocol::{Failure, RawMessage};
-use abide_sdk::__private::RemoteFailure;
+use abide_sdk::host::RemoteFailure;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method, Response};

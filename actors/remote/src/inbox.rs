@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use abide_sdk::__private::RemoteFailure;
+use abide_sdk::host::RemoteFailure;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::frame::ProtocolFrame;

@@ -4,7 +4,7 @@
 //! These take effect like the commands of a native flow.
 //!
 //! Journal entries are already messages of that protocol. A deployment's service is therefore an ordinary
-//! [`Executable`](abide_sdk::service::Executable) whose attempts are HTTP exchanges. Retries, cancellation and all
+//! [`Executable`](abide_sdk::host::Executable) whose attempts are HTTP exchanges. Retries, cancellation and all
 //! other behaviour are shared with native flows.
 //!
 //! Requests and their connections run on the runtime of the calling thread, so a message changes no thread between the

@@ -437,11 +437,13 @@ impl ManifestService {
         });
         let credentials: Option<&'static [&'static str]> =
             credentials.map(|all| if all { &CREDENTIALS[..] } else { &[] });
+        let mut options = self.options(defaults);
+        options.credentials = credentials;
         ServiceDescriptor {
             name: self.name.clone(),
             kind: self.kind(),
             version: version.to_owned(),
-            options: Options { credentials, ..self.options(defaults) },
+            options,
             handlers: handlers.collect(),
             documentation: self.documentation.clone(),
         }
@@ -449,13 +451,11 @@ impl ManifestService {
 
     /// Returns the default options of this service's handlers.
     fn options(&self, defaults: Defaults) -> Options {
-        let own = self.declared.options(&ManifestOptions::default());
-        Options {
-            journal_retention: own.journal_retention.or(Some(defaults.journal)),
-            inactivity: own.inactivity.or(Some(defaults.inactivity)),
-            abort: own.abort.or(Some(defaults.abort)),
-            ..own
-        }
+        let mut options = self.declared.options(&ManifestOptions::default());
+        options.journal_retention.get_or_insert(defaults.journal);
+        options.inactivity.get_or_insert(defaults.inactivity);
+        options.abort.get_or_insert(defaults.abort);
+        options
     }
 
     pub(crate) fn attempt_settings(&self, defaults: Defaults) -> Vec<AttemptSettings> {
@@ -480,16 +480,16 @@ impl ManifestOptions {
     /// Unset fields of the retry policy come from `wider`.
     fn options(&self, wider: &Self) -> Options {
         let duration = |ms: Option<u64>| ms.map(Duration::from_millis);
-        Options {
-            retry: self.sets_retry_policy().then(|| self.policy(wider.policy(RetryPolicy::default()))),
-            retention: duration(self.idempotency_retention),
-            journal_retention: duration(self.journal_retention),
-            inactivity: duration(self.inactivity_timeout),
-            abort: duration(self.abort_timeout),
-            lazy_state: self.enable_lazy_state,
-            metadata: self.metadata.clone().unwrap_or_default(),
-            ..Options::default()
-        }
+        let mut options = Options::default();
+        options.retry = self.sets_retry_policy().then(|| self.policy(wider.policy(RetryPolicy::default())));
+        options.retention = duration(self.idempotency_retention);
+        options.journal_retention = duration(self.journal_retention);
+        options.inactivity = duration(self.inactivity_timeout);
+        options.abort = duration(self.abort_timeout);
+        options.lazy_state = self.enable_lazy_state;
+        options.metadata = self.metadata.clone().unwrap_or_default();
+        options.apply_metadata();
+        options
     }
 
     fn sets_retry_policy(&self) -> bool {

@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::{Code, Header, Input, RawMessage, SetState};
-use abide_model::table::{Fields, JournalRow};
-use abide_sdk::attempt::{AttemptStart, Clock, Execution, Progress, Weight};
-use abide_sdk::service::Executable;
+use abide_model::table::JournalRow;
+use abide_sdk::host::{AttemptStart, Clock, Executable, Execution, Progress};
 use bytes::Bytes;
 use futures_util::{FutureExt as _, stream};
 use http::{Request, Response};
@@ -137,15 +136,8 @@ impl MockDeployment {
 
     fn replay(&self, journal: Vec<JournalRow>) -> Box<dyn Execution> {
         let start = AttemptStart {
-            id: InvocationId::workflow("Cart", "a"),
             key: Some("a".into()),
-            shared: false,
-            fields: Fields::new(),
-            journal,
-            failures: 0,
-            clock: Rc::new(EpochClock),
-            idempotency_key: None,
-            weight: Weight::default(),
+            ..AttemptStart::new(InvocationId::workflow("Cart", "a"), journal, Rc::new(EpochClock))
         };
         self.service.remote().unwrap().begin(start, None, 0, None).unwrap()
     }

@@ -7,7 +7,7 @@ use abide_model::command::Next;
 use abide_model::error::TOO_LARGE;
 use abide_model::limits::TURN_BYTES_MAX;
 use abide_model::protocol::{Code, Failure, RawMessage};
-use abide_sdk::__private::RemoteFailure;
+use abide_sdk::host::RemoteFailure;
 
 use crate::attempt::error;
 use crate::buffered::is_local;
@@ -17,7 +17,7 @@ use crate::message::AWAITING_ON;
 /// Maximum memory of a response, in bytes. It exceeds the limit of a turn, because each read repeats its value.
 const RESPONSE_BYTES_MAX: usize = 2 * TURN_BYTES_MAX;
 
-/// See [`abide_sdk::__private::TurnResponse`].
+/// See [`abide_sdk::host::TurnResponse`].
 pub(crate) async fn run(exchange: Exchange) -> Result<Vec<RawMessage>, RemoteFailure> {
     exchange.outbox.close();
     let mut response = exchange.open().await?;

@@ -8,7 +8,7 @@ use abide_placement::Wanted;
 use abide_remote::function::{FunctionTarget, is_arn};
 use abide_remote::{CallerSettings, Defaults, Endpoint, InvalidUri, Manifest, SilentHandler};
 use abide_sdk::Registry;
-use abide_sdk::service::Executable;
+use abide_sdk::host::Executable;
 
 /// Publishes deployments in the node's registry. Clones share it.
 #[derive(Clone)]

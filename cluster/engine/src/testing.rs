@@ -52,8 +52,7 @@ use abide_host::Refusal;
 use abide_model::effect::Answer;
 use abide_model::id::{AwakeableId, InvocationId, Millis, ObjectId, ScheduleId};
 use abide_model::protocol::{Failure, SignalResult, Value};
-use abide_sdk::__private::EntrySource;
-use abide_sdk::service::Executable;
+use abide_sdk::host::{EntrySource, Executable};
 use abide_sdk::{Client, Entity, Handlers, KeptHandlers, Keyed, Registry, RegistryBuilder, Service};
 use serde::Serialize;
 
@@ -415,7 +414,7 @@ impl World {
         let machine = self.inner.machine.borrow();
         let (mut fields, collections) = machine.driver().inspect().state(&object).expect("the model disk can be read");
         // A test may look at the fields through the struct of any build.
-        fields.remove(abide_sdk::__private::READERS);
+        fields.remove(abide_sdk::host::READERS);
         let entries = collections.map(EntrySource::new);
         EntrySource::attach(entries.as_ref(), || T::load(&fields))
             .unwrap_or_else(|error| panic!("the state of {}/{key}: {error}", T::NAME))
@@ -457,7 +456,7 @@ impl World {
     /// [`EngineError::Refused`]; [`EngineError::Invalid`] when the value does not encode or does not fit the awaited
     /// type.
     pub async fn resolve_awakeable(&self, id: AwakeableId, value: &impl Serialize) -> Result<Answer, EngineError> {
-        let content = abide_sdk::__private::encode(value)
+        let content = abide_sdk::host::encode(value)
             .map_err(|error| EngineError::Invalid { reason: format!("the value does not encode: {error}") })?;
         self.signal(id, SignalResult::Value(Value { content })).await
     }

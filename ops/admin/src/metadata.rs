@@ -91,7 +91,7 @@ pub(super) fn service(
         version: Some(service.version.clone()).filter(|version| !version.is_empty() && deployment.is_none()),
         state_ttl: options.state_ttl.map(friendly),
         documentation: service.documentation.clone(),
-        metadata: options.metadata.clone(),
+        metadata: options.published_metadata(),
         limits: limits(options),
     }
 }
@@ -125,7 +125,7 @@ pub(super) fn handler(
             Access::Workflow => HandlerKind::Workflow,
         }),
         documentation: handler.documentation.clone(),
-        metadata: options.metadata,
+        metadata: own.published_metadata(),
         // A workflow's run takes no idempotency key.
         idempotency_retention: kept.clone().filter(|_| !runs),
         workflow_completion_retention: kept.filter(|_| runs),

@@ -6,7 +6,6 @@ use abide_engine::delay;
 use abide_engine::engine::{Engine, is_watchable_turn};
 use abide_model::command::{Access, Form};
 use abide_model::table::{ServiceOverrides, TurnHandlers};
-use abide_sdk::__private::STREAM_METADATA;
 use abide_sdk::service::ServiceDescriptor;
 use axum::Router;
 use axum::extract::{Path, State};
@@ -79,7 +78,7 @@ async fn service_openapi(State(admin): State<ServicesState>, Path(name): Path<St
 fn read_kind(service: &ServiceDescriptor, name: &str) -> Option<ReadKind> {
     let handler = &service.handlers[service.handler_index(name)?];
     let is_read = service.kind.is_keyed() && handler.access == Access::Shared && handler.form == Form::Turn;
-    let is_stream = handler.options.metadata.contains_key(STREAM_METADATA);
+    let is_stream = handler.options.stream;
     is_read.then_some(if is_stream { ReadKind::Stream } else { ReadKind::Value })
 }
 

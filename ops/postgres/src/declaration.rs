@@ -6,7 +6,7 @@ use std::sync::Arc;
 use abide_engine::config::{PostgresConfig, Secret};
 use abide_engine::sink::{Projection, SinkColumns};
 use abide_sdk::Registry;
-use abide_sdk::service::Executable;
+use abide_sdk::host::Executable;
 
 use crate::catalog::SHARED_TABLES;
 use crate::connection::{PostgresEndpoint, PostgresPool};

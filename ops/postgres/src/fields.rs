@@ -8,9 +8,8 @@ use std::sync::Arc;
 
 use abide_engine::sink::FieldConversion;
 use abide_model::table::Fields;
-use abide_sdk::__private::outline::Shape;
-use abide_sdk::__private::{collection_fields, default_fields};
-use abide_sdk::service::Executable;
+use abide_sdk::host::outline::Shape;
+use abide_sdk::host::{Executable, collection_fields, default_fields};
 use serde_json::Value;
 
 use crate::error::ProjectionMistake;

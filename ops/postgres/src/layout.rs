@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use abide_engine::sink::SinkColumns;
-use abide_sdk::service::Executable;
+use abide_sdk::host::Executable;
 
 use crate::error::ProjectionMistake;
 use crate::fields::{ChosenTypes, FieldLookup, ProjectedField, fields_of};

@@ -1,7 +1,7 @@
 //! The queries of the views. The tables hold only JSON, so new code never rewrites them.
 
 use abide_engine::sink::SinkColumns;
-use abide_sdk::__private::MOVES;
+use abide_sdk::host::MOVES;
 
 use crate::error::ProjectionMistake;
 use crate::fields::{FieldContent, FieldLookup, PostgresType, ProjectedField};

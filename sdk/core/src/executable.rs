@@ -91,7 +91,18 @@ pub trait Executable: Send + Sync + 'static {
 /// Runs the handlers of a service elsewhere.
 pub trait Remote {
     /// Begins an attempt of handler number `handler`.
-    fn begin(&self, start: AttemptStart, handler: usize) -> Box<dyn Execution>;
+    ///
+    /// The entries after those in `start` are read from `stored`. `span` is the attempt's span, if its trace is sampled.
+    ///
+    /// # Errors
+    /// Fails when an entry cannot be read.
+    fn begin(
+        &self,
+        start: AttemptStart,
+        stored: Option<&StoredJournal>,
+        handler: usize,
+        span: Option<TraceParent>,
+    ) -> Result<Box<dyn Execution>, String>;
 
     /// Returns the time that the code may need to start before it reads a request.
     fn cold_start_time(&self) -> Duration {
@@ -101,39 +112,6 @@ pub trait Remote {
     /// Returns a number that changes when the deployment is registered again or configured.
     fn edition(&self) -> Option<u64> {
         None
-    }
-
-    /// Like [`Remote::begin`]. The entries after those in `start` are read from `stored`; by default all at once.
-    ///
-    /// # Errors
-    /// Fails when an entry cannot be read.
-    fn begin_stored(
-        &self,
-        mut start: AttemptStart,
-        stored: &StoredJournal,
-        handler: usize,
-    ) -> Result<Box<dyn Execution>, String> {
-        for index in (0..stored.entries()).skip(start.journal.len()) {
-            start.journal.push(stored.read(index)?);
-        }
-        Ok(self.begin(start, handler))
-    }
-
-    /// Like [`Remote::begin`] or [`Remote::begin_stored`]. `span` is the attempt's span, if its trace is sampled.
-    ///
-    /// # Errors
-    /// Fails when an entry cannot be read.
-    fn begin_traced(
-        &self,
-        start: AttemptStart,
-        stored: Option<&StoredJournal>,
-        handler: usize,
-        _span: Option<TraceParent>,
-    ) -> Result<Box<dyn Execution>, String> {
-        match stored {
-            Some(stored) => self.begin_stored(start, stored, handler),
-            None => Ok(self.begin(start, handler)),
-        }
     }
 
     /// Runs a handler whose form is [`abide_model::command::Form::Turn`]. The code receives nothing after `start`.

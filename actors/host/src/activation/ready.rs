@@ -10,7 +10,7 @@ use abide_model::effect::Work;
 use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::id::{ActivationId, InvocationId, ObjectId};
 use abide_model::protocol::Failure;
-use abide_sdk::__private::EntrySource;
+use abide_sdk::host::EntrySource;
 use bytes::Bytes;
 use tokio::time::Instant;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::hold::{CodePhase, CodeSite, HoldScope};
-use abide_sdk::attempt::blocking::{BlockingJob, BlockingOutput, BlockingThreads, JobState};
+use abide_sdk::host::blocking::{BlockingJob, BlockingOutput, BlockingThreads, JobState};
 use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;

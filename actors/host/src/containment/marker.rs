@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use abide_model::hold::{CodePhase, CodeSite, HoldScope, SlowCall};
-use abide_sdk::attempt::StepProbe;
+use abide_sdk::host::StepProbe;
 use parking_lot::Mutex;
 
 use crate::parking::CallPark;

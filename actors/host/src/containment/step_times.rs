@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use abide_model::command::Target;
-use abide_sdk::attempt::monitor::{StepMonitor, StepRun};
+use abide_sdk::host::monitor::{StepMonitor, StepRun};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

@@ -11,7 +11,7 @@ use abide_model::protocol::{
     Code, Failure, Notification, NotificationId, NotificationResult, OneWayCall, Output, OutputResult, RawMessage,
     SIGNAL_CANCEL, SendSignal, SetState, SignalId, StateKeyCommand, StateKeys, TURN_METADATA, Value, Void,
 };
-use abide_sdk::__private::RemoteFailure;
+use abide_sdk::host::RemoteFailure;
 use bytes::Bytes;
 
 use super::{DeployedTurn, TurnResult};

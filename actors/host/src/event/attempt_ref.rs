@@ -6,7 +6,7 @@ use abide_model::hold::{Hold, HoldCause};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::protocol::Failure;
 use abide_model::table::InvocationRow;
-use abide_sdk::attempt::STEP_FAILURES_METADATA;
+use abide_sdk::host::STEP_FAILURES_METADATA;
 use bytes::Bytes;
 
 use super::StartAttempt;

@@ -16,9 +16,7 @@ use abide_model::protocol::{Code, Failure, PLACE_METADATA, RawMessage, STACK_MET
 use abide_model::protocol::{End, Output, OutputResult};
 use abide_model::quota::{JOURNAL_ENTRY_OVERHEAD_BYTES, Quotas, journal_entry_bytes};
 use abide_model::table::Awaiting;
-use abide_sdk::__private::MIGRATION_ENTRY;
-use abide_sdk::__private::take_caller_read;
-use abide_sdk::attempt::{Progress, RetryReport, STEP_FAILURES_METADATA, Weight};
+use abide_sdk::host::{MIGRATION_ENTRY, Progress, RetryReport, STEP_FAILURES_METADATA, Weight, take_caller_read};
 use bytes::Bytes;
 
 use super::alarm::RetryAlarm;
@@ -250,8 +248,6 @@ impl<P: Port> AttemptTask<P> {
                         // The handler's policy applies to each step, whatever other steps did meanwhile.
                         self.failures = count.saturating_sub(1);
                     }
-                    let wait_min = slot.attempt.borrow().as_ref().and_then(|attempt| attempt.wait_min());
-                    let next = wait_min.map_or(next, |wait_min| Some(self.with_wait_min(next, wait_min)));
                     return self.fail(fault_of(failure), next, alive).await;
                 }
                 PollOutcome::Panicked { messages, panic } => {
@@ -533,14 +529,6 @@ impl<P: Port> AttemptTask<P> {
         match self.policy() {
             Next::RetryAfter(_) if self.failures + 1 >= MISMATCHES_MAX => Next::Pause(true),
             next => next,
-        }
-    }
-
-    /// Lengthens a retry's delay to `wait_min` milliseconds. The policy still limits the number of attempts.
-    fn with_wait_min(&self, next: Option<Next>, wait_min: u64) -> Next {
-        match next.unwrap_or_else(|| self.policy()) {
-            Next::RetryAfter(ms) => Next::RetryAfter(ms.max(wait_min)),
-            last => last,
         }
     }
 

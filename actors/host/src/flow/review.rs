@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::task::Context;
 
-use abide_sdk::attempt::monitor::REVIEW_INTERVAL;
+use abide_sdk::host::monitor::REVIEW_INTERVAL;
 use tokio::time::{Instant, Sleep, sleep};
 
 #[derive(Default)]

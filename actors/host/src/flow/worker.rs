@@ -107,7 +107,7 @@ impl FlowWorker {
         let run = move || {
             let Ok(runtime): Result<tokio::runtime::Runtime, _> = take.recv() else { return };
             let _watched = containment.watch_thread(attached, ThreadRole::Flows);
-            abide_sdk::attempt::blocking::attach(containment.clone());
+            abide_sdk::host::blocking::attach(containment.clone());
             actix::System::with_tokio_rt(|| runtime).block_on(async move {
                 let flows = Flows::new(Rc::new(make_env()));
                 while let Some(batch) = batches.recv().await {

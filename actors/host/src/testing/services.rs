@@ -10,9 +10,9 @@ use abide_model::command::{Access, Form};
 use abide_model::id::InvocationId;
 use abide_model::protocol::Failure;
 use abide_sdk::client::{Callable, Caller, Request};
+use abide_sdk::host::{Executable, FlowFuture, Instance};
 use abide_sdk::service::{
-    Executable, Fields, FlowFuture, HandlerDescriptor, HandlerResult, Instance, Kind, Options, Payload, Registry,
-    ServiceDescriptor,
+    Fields, HandlerDescriptor, HandlerResult, Kind, Options, Payload, Registry, ServiceDescriptor,
 };
 use abide_sdk::{Entity, Flow, Handlers, NoError, Object, Read, Service, StateError, StepError, Turn};
 use bytes::Bytes;

@@ -14,7 +14,7 @@ use abide_model::protocol::{
     ProposeRunCompletion, RawMessage, RunResult, SetState, StateKeyCommand, Suspension, Value, Void,
 };
 use abide_model::table::JournalRow;
-use abide_sdk::attempt::Weight;
+use abide_sdk::host::Weight;
 use bytes::Bytes;
 
 use super::PARTITIONS;

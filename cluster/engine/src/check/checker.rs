@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use abide_sdk::__private::hiding_values;
+use abide_sdk::host::hiding_values;
 
 use super::FindingKind::{Migrated, Needed, Removed, Unknown, Unneeded};
 use super::code::{BuildCode, RunningBuild};

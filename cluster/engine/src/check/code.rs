@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use abide_model::command::{Access, Form};
-use abide_sdk::__private::default_fields;
-use abide_sdk::__private::outline::Shape;
 use abide_sdk::Registry;
-use abide_sdk::service::{Executable, Fields, Kind};
+use abide_sdk::host::outline::Shape;
+use abide_sdk::host::{Executable, default_fields};
+use abide_sdk::service::{Fields, Kind};
 use serde::{Deserialize, Serialize};
 
 use super::checker::guarded;

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::command::{Access, Form};
 use abide_model::index::{IndexDefinition, IndexId};
-use abide_sdk::__private::{MOVES, StateComparison, StateFit};
 use abide_sdk::Registry;
+use abide_sdk::host::{MOVES, StateComparison, StateFit};
 use abide_sdk::service::Fields;
 
 use super::FindingKind::{Indexed, Migrated, Misindexed, Removed, Rollback, Unchecked, Unneeded};

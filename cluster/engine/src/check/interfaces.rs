@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use abide_sdk::__private::IndexDeclaration;
+use abide_sdk::host::IndexDeclaration;
 use abide_sdk::service::ServiceDescriptor;
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Turns the differences between a stored value and its new encoding into findings.
 
-use abide_sdk::__private::{Loss, LossKind};
+use abide_sdk::host::{Loss, LossKind};
 
 use super::FindingKind::{Hidden, Lost, Unchecked, Unknown};
 use super::tally::{Item, Place, Tally};

@@ -7,7 +7,7 @@
 
 mod shapes;
 
-use abide_sdk::__private::outline::Shape;
+use abide_sdk::host::outline::Shape;
 
 use self::RiskPeriod::{AfterFailback, AfterRollback, Overlap};
 use self::shapes::{Effect, Root, differences};

@@ -4,11 +4,12 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use abide_model::collection::{CollectionChange, EntryChange};
-use abide_sdk::__private::{
-    CollectionField, EntryFit, EntrySource, StateFit, collection_fields, compare_state, entry_key_json,
-    needs_other_code, random_state_paths,
+use abide_sdk::__private::entry_key_json;
+use abide_sdk::host::{
+    CollectionField, EntryFit, EntrySource, Executable, StateFit, collection_fields, compare_state, needs_other_code,
+    random_state_paths,
 };
-use abide_sdk::service::{Executable, Fields, StateError};
+use abide_sdk::service::{Fields, StateError};
 
 use super::FindingKind::{Hidden, Lost, Migrated, Random, Removed, Unreadable};
 use super::checker::guarded;

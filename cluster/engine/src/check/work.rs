@@ -13,10 +13,9 @@ use abide_model::command::{Access, Form, Target};
 use abide_model::id::{InvocationId, Millis, ObjectId};
 use abide_model::transaction::{self, PartRequest};
 use abide_model::view::ReadError;
-use abide_sdk::__private::outline::{decoding_losses, first_undecoded};
-use abide_sdk::__private::{Loss, LossKind};
-use abide_sdk::attempt::{Attempt, AttemptStart, Clock, Weight};
-use abide_sdk::service::{Executable, Kind};
+use abide_sdk::host::outline::{decoding_losses, first_undecoded};
+use abide_sdk::host::{Attempt, AttemptStart, Clock, Executable, Loss, LossKind};
+use abide_sdk::service::Kind;
 use bytes::Bytes;
 
 use super::FindingKind::{Needed, Stuck, Unchecked, Unneeded};
@@ -218,21 +217,16 @@ fn rehearse(
     }
     let id = work.name.parse::<InvocationId>().map_err(|error| Obstacle::stuck(error.to_string(), KEEP_STEPS))?;
     let start = AttemptStart {
-        id,
         key: work.target.key.clone(),
         shared: is_shared,
         fields: work.object.as_ref().map(|object| object.fields.clone()).unwrap_or_default(),
-        journal: work.journal.clone(),
-        failures: 0,
-        clock: Rc::new(StoppedClock(crate::clock::now())),
-        idempotency_key: None,
-        weight: Weight::default(),
+        ..AttemptStart::new(id, work.journal.clone(), Rc::new(StoppedClock(crate::clock::now())))
     };
     let has_missed_entries = Arc::new(AtomicBool::new(false));
     let collections = collections(work, &has_missed_entries);
     let (outcome, undecoded) = first_undecoded(|| {
         guarded(|| {
-            let attempt = Attempt::start_stored(start, None, collections, code, handler);
+            let attempt = Attempt::start(AttemptStart { collections, ..start }, code, handler);
             let report = attempt.map_err(|error| error.to_string())?.rehearse_report();
             report.result.map(|()| report.gates).map_err(|failure| failure.message)
         })

@@ -558,7 +558,7 @@ pub(crate) struct Activities {
     pub(crate) requests: Vec<crate::activity::RequestReport>,
 }
 
-/// See [`abide_sdk::__private::ChangedValue`].
+/// See [`abide_sdk::host::ChangedValue`].
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub(crate) struct ChangedValueReport {
     #[prost(string, tag = "1")]

@@ -15,7 +15,7 @@ use abide_model::table::{
 };
 use abide_model::view::{RawView, ReadError, View as _};
 use abide_partition::Partition;
-use abide_sdk::attempt::Weight;
+use abide_sdk::host::Weight;
 use abide_storage::Overlay;
 use bytes::Bytes;
 

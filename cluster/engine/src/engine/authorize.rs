@@ -22,7 +22,8 @@ use abide_model::table::{Completions, Objects};
 use abide_model::transaction::{self, PartAddress};
 use abide_model::wording::KILLED_MESSAGE;
 use abide_sdk::Registry;
-use abide_sdk::service::{Executable, Kind};
+use abide_sdk::host::Executable;
+use abide_sdk::service::Kind;
 use bytes::Bytes;
 use futures_util::future::join_all;
 

@@ -7,9 +7,9 @@ use abide_model::index::IndexQuery;
 use abide_model::protocol::scope::Scope;
 use abide_model::table::Invocations;
 use abide_model::view::{RawView, ReadError, View as _};
-use abide_sdk::__private::{FlowIncarnation, QuerySource};
 use abide_sdk::KeyPage;
 use abide_sdk::client::{BoxFuture, TransportError};
+use abide_sdk::host::{FlowIncarnation, QuerySource};
 use bytes::Bytes;
 
 use super::{EngineInner, Inspection, PartitionReader, QueryCaller};

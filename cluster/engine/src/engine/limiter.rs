@@ -197,7 +197,9 @@ mod tests {
 
     #[test]
     fn limiter_admits_burst_then_rate() {
-        let limiter = limiter(Options { rate: per_second(4), ..Options::default() }, Options::default());
+        let mut options = Options::default();
+        options.rate = per_second(4);
+        let limiter = limiter(options, Options::default());
         let admit = |ms: u64| limiter.admit("S", 0, None, Millis(1_000_000 + ms));
         for _ in 0..4 {
             assert_eq!(admit(0), Ok(()));
@@ -211,8 +213,11 @@ mod tests {
 
     #[test]
     fn handlers_without_own_limit_share_service_limit() {
-        let own = Options { rate: per_second(2), ..Options::default() };
-        let limiter = limiter(Options { rate: per_second(1), ..Options::default() }, own);
+        let mut own = Options::default();
+        own.rate = per_second(2);
+        let mut options = Options::default();
+        options.rate = per_second(1);
+        let limiter = limiter(options, own);
         let admit = |handler| limiter.admit("S", handler, None, Millis(5_000)).is_ok();
         assert!(admit(0));
         assert!(!admit(1) && !admit(0));
@@ -222,7 +227,9 @@ mod tests {
 
     #[test]
     fn key_limit_refusal_consumes_no_tokens() {
-        let options = Options { rate: per_second(3), key_rate: per_second(1), ..Options::default() };
+        let mut options = Options::default();
+        options.rate = per_second(3);
+        options.key_rate = per_second(1);
         let limiter = limiter(options, Options::default());
         let admit = |key| limiter.admit("S", 0, Some(key), Millis(5_000)).is_ok();
         assert!(admit("a"));
@@ -235,7 +242,9 @@ mod tests {
 
     #[test]
     fn transaction_above_the_burst_is_admitted_and_delays_later_calls() {
-        let limiter = limiter(Options { rate: per_second(1), ..Options::default() }, Options::default());
+        let mut options = Options::default();
+        options.rate = per_second(1);
+        let limiter = limiter(options, Options::default());
         let parts = ["a", "b", "c"].map(|key| limiter.charge("S", 0, Some(key)).unwrap());
         assert_eq!(limiter.admit_all(&parts, Millis(5_000)), Ok(()));
         assert_eq!(limiter.admit_all(&parts, Millis(5_000)), Err(Duration::from_secs(3)));
@@ -244,7 +253,9 @@ mod tests {
 
     #[test]
     fn key_buckets_are_bounded() {
-        let limiter = limiter(Options { key_rate: per_second(1), ..Options::default() }, Options::default());
+        let mut options = Options::default();
+        options.key_rate = per_second(1);
+        let limiter = limiter(options, Options::default());
         assert!(limiter.admit("S", 0, Some("first"), Millis(5_000)).is_ok());
         for n in 0..3 * KEYS_MAX {
             let _ = limiter.admit("S", 0, Some(&n.to_string()), Millis(5_000));

@@ -9,8 +9,7 @@ use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::Code;
 use abide_model::table::JournalRow;
 use abide_sdk::Registry;
-use abide_sdk::attempt::{Attempt, AttemptStart, Clock, Weight};
-use abide_sdk::service::Executable;
+use abide_sdk::host::{Attempt, AttemptStart, Clock, Executable};
 
 struct StoppedClock(Millis);
 
@@ -47,15 +46,14 @@ pub(crate) fn attempt(code: &Arc<dyn Executable>, recording: &Recording, now: Mi
         ..JournalRow::default()
     };
     let start = AttemptStart {
-        id: id.parse::<InvocationId>().map_err(|error| error.to_string())?,
         key: key.clone(),
         shared: handlers[number].access == Access::Shared,
         fields: state.iter().map(|(field, value)| (field.clone(), value.0.clone().into())).collect(),
-        journal: journal.iter().map(row).collect(),
-        failures: 0,
-        clock: Rc::new(StoppedClock(now)),
-        idempotency_key: None,
-        weight: Weight::default(),
+        ..AttemptStart::new(
+            id.parse::<InvocationId>().map_err(|error| error.to_string())?,
+            journal.iter().map(row).collect(),
+            Rc::new(StoppedClock(now)),
+        )
     };
     Attempt::start(start, code, number).map_err(|error| error.to_string())
 }

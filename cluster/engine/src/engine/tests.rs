@@ -7,9 +7,8 @@ use abide_model::command::{Access, Priority};
 use abide_model::error;
 use abide_model::id::NodeId;
 use abide_model::protocol::Header;
-use abide_sdk::service::{
-    Executable, Fields, HandlerDescriptor, Instance, Options, Payload, Rate, ServiceDescriptor, StateError,
-};
+use abide_sdk::host::{Executable, Instance};
+use abide_sdk::service::{Fields, HandlerDescriptor, Options, Payload, Rate, ServiceDescriptor, StateError};
 use crossbeam_channel::Receiver;
 
 use super::*;
@@ -53,12 +52,10 @@ struct EngineFixture {
 impl EngineFixture {
     fn new() -> Self {
         let second = Some(Duration::from_secs(1));
-        let own = Options {
-            retention: second,
-            journal_retention: Some(Duration::ZERO),
-            priority: Some(Priority::High),
-            ..Options::default()
-        };
+        let mut own = Options::default();
+        own.retention = second;
+        own.journal_retention = Some(Duration::ZERO);
+        own.priority = Some(Priority::High);
         let service = |name: &str, kind, options, handlers| {
             let name = name.to_owned();
             Arc::new(StubService(ServiceDescriptor {
@@ -70,17 +67,17 @@ impl EngineFixture {
                 documentation: None,
             }))
         };
-        let limited = Options { rate: Some(Rate { count: 1, per: Duration::from_secs(3_600) }), ..Options::default() };
+        let mut limited = Options::default();
+        limited.rate = Some(Rate { count: 1, per: Duration::from_secs(3_600) });
+        let mut options = Options::default();
+        options.retention = Some(Duration::from_millis(7));
+        options.state_ttl = second;
+        options.priority = Some(Priority::Low);
         let registry = Registry::builder()
             .with(service(
                 "Object",
                 Kind::Object,
-                Options {
-                    retention: Some(Duration::from_millis(7)),
-                    state_ttl: second,
-                    priority: Some(Priority::Low),
-                    ..Options::default()
-                },
+                options,
                 vec![
                     handler("plain", Access::Exclusive, Options::default()),
                     handler("own", Access::Exclusive, own.clone()),

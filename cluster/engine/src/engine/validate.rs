@@ -17,9 +17,9 @@ use abide_model::protocol::credentials::MASK;
 use abide_model::protocol::{Input, SignalId, SignalResult};
 use abide_model::table::Journals;
 use abide_model::view::View as _;
-use abide_sdk::__private::{EntryFit, collection_fields};
 use abide_sdk::Registry;
-use abide_sdk::service::{Executable, Fields};
+use abide_sdk::host::{EntryFit, Executable, collection_fields};
+use abide_sdk::service::Fields;
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 use subtle::ConstantTimeEq as _;
@@ -86,7 +86,7 @@ impl Validator {
         let Some(code) = code else { return Ok(()) };
         let stored = self.inspection.state(object.clone()).await?.fields;
         let edit = edit.clone();
-        let check = move || abide_sdk::__private::validate_edit(code.as_ref(), &stored, &edit);
+        let check = move || abide_sdk::host::validate_edit(code.as_ref(), &stored, &edit);
         let checked = self.run_user_code(CodeSite::of_object(object), check).await?;
         checked.ok_or(Refusal::ShuttingDown)?.map_err(|error| EngineError::invalid(error.to_string()))
     }

@@ -3,11 +3,11 @@
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use abide_api::{Identity, Role};
-use abide_model::protocol::caller::{self, REQUIRE_METADATA};
+use abide_model::protocol::caller;
 use abide_model::protocol::{Failure, Header};
 use abide_model::transaction;
-use abide_sdk::__private::IndexDeclaration;
 use abide_sdk::Registry;
+use abide_sdk::host::IndexDeclaration;
 use abide_sdk::service::ServiceDescriptor;
 use bytes::Bytes;
 
@@ -30,18 +30,16 @@ impl Requirement {
     /// inherits none.
     #[must_use]
     pub fn of(service: &ServiceDescriptor, handler: usize) -> Option<Self> {
-        let own = service.handlers[handler].options.metadata.get(REQUIRE_METADATA);
-        let inherited =
-            || service.options.metadata.get(REQUIRE_METADATA).filter(|_| !anonymous::opens_handler(service, handler));
-        own.or_else(inherited).map(|word| Self::named(word))
+        let own = service.handlers[handler].options.require.as_deref();
+        let inherited = || service.options.require.as_deref().filter(|_| !anonymous::opens_handler(service, handler));
+        own.or_else(inherited).map(Self::named)
     }
 
     /// Like [`Requirement::of`], for an index.
     #[must_use]
     pub(crate) fn of_index(service: &ServiceDescriptor, index: &IndexDeclaration) -> Option<Self> {
-        let inherited =
-            service.options.metadata.get(REQUIRE_METADATA).filter(|_| !anonymous::opens_index(service, index));
-        index.require.or(inherited.map(String::as_str)).map(Self::named)
+        let inherited = service.options.require.as_deref().filter(|_| !anonymous::opens_index(service, index));
+        index.require.or(inherited).map(Self::named)
     }
 
     fn named(word: &str) -> Self {

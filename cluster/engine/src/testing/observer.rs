@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use abide_model::id::InvocationId;
-use abide_sdk::observer::{AwaitPoint, Observer};
+use abide_sdk::host::observer::{AwaitPoint, Observer};
 
 use super::shared::Shared;
 use crate::engine::Order;

@@ -59,7 +59,7 @@ pub(super) fn run<T>(
 ) -> RunResult<T> {
     let shared = Shared::new(plan.seed, crashes);
     let observer = Rc::new(FlowObserver::new(Arc::clone(&shared), cancel_at));
-    let _installed = abide_sdk::observer::install(observer.clone());
+    let _installed = abide_sdk::host::observer::install(observer.clone());
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use abide_api::{Deployment, DeploymentNotice};
-use abide_sdk::service::Executable;
+use abide_sdk::host::Executable;
 
 /// Returns a notice for each service that loses handlers. `before` has the code that served new invocations so far.
 pub(super) fn notices(before: &[Arc<dyn Executable>], new: &Deployment) -> Vec<DeploymentNotice> {

@@ -36,7 +36,7 @@ fn entry((key, value): &(Bytes, Bytes)) -> Option<CollectionEntry> {
 
 fn first_key(json: &str) -> Result<Vec<u8>, String> {
     let key = serde_json::from_str::<Value>(json).map_err(|_| r#"expected JSON, such as 7, "alice" or ["eu", 7]"#)?;
-    let key = encode_entry_key(&key)?;
+    let key = encode_entry_key(&key).map_err(|error| error.to_string())?;
     if key.len() > ENTRY_KEY_BYTES_MAX {
         return Err(format!("a key has at most {ENTRY_KEY_BYTES_MAX} bytes"));
     }

@@ -11,9 +11,9 @@ use abide_model::command::{OutcomeKind, StateEdit};
 use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::protocol::Failure;
-use abide_sdk::__private::StateLevel;
 use abide_sdk::StateError;
-use abide_sdk::service::{Executable, Kind};
+use abide_sdk::host::Executable;
+use abide_sdk::service::Kind;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use futures_util::{StreamExt as _, stream};
@@ -88,8 +88,7 @@ async fn migrate(
     if state.fields.is_empty() {
         return Ok(ObjectMigration::Current);
     }
-    let rules = StateLevel::of(engine.cluster().wanted().cluster.features);
-    let migration = move || rules.migration(code.as_ref(), &state.fields);
+    let migration = move || abide_sdk::host::migration(code.as_ref(), &state.fields);
     let changes = engine.validator().run_user_code(CodeSite::of_object(&object), migration).await?;
     let changes = changes.ok_or(MigrationError::Panicked)?.map_err(MigrationError::Unreadable)?;
     if changes.is_empty() {

@@ -1,7 +1,7 @@
 use abide_model::command::{FieldChange, StateEdit};
 use abide_model::id::ObjectId;
-use abide_sdk::__private::READERS;
 use abide_sdk::Registry;
+use abide_sdk::host::READERS;
 use abide_sdk::prelude::*;
 use abide_sdk::service::Fields;
 

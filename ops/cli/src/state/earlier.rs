@@ -74,7 +74,7 @@ pub(super) fn entries(
 ) -> Result<CollectionPage, CliError> {
     let from = from.map(|json| {
         let key: serde_json::Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
-        Ok::<Vec<u8>, String>(encode_entry_key(&key)?.into())
+        Ok::<Vec<u8>, String>(encode_entry_key(&key).map_err(|error| error.to_string())?.into())
     });
     let from = from.transpose().map_err(|error| CliError::Usage(format!("`--from` is not a key in JSON: {error}")))?;
     let after = page.after().map(|cursor| URL_SAFE_NO_PAD.decode(cursor).map(|key| [key, vec![0]].concat()));

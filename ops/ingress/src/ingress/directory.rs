@@ -9,7 +9,6 @@ use std::sync::{Arc, Once, PoisonError, RwLock};
 
 use abide_model::command::{Access, Form, Target};
 use abide_model::protocol::credentials::PASSED_BY_DEFAULT;
-use abide_sdk::__private::STREAM_METADATA;
 use abide_sdk::Registry;
 #[cfg(doc)]
 use abide_sdk::service::Options;
@@ -229,7 +228,7 @@ impl ServiceEntry {
             let entry = PublicHandler {
                 reads: descriptor.kind.is_keyed() && handler.access == Access::Shared && is_native_turn,
                 is_watchable_turn: is_watchable_turn(descriptor, handler),
-                is_stream: is_native_turn && options.metadata.contains_key(STREAM_METADATA),
+                is_stream: is_native_turn && options.stream,
                 is_shared: descriptor.kind.is_keyed() && handler.access == Access::Shared,
                 requirement: Requirement::of(descriptor, number),
                 is_anonymous: anonymous::opens_handler(descriptor, number),

@@ -8,7 +8,6 @@ use abide_engine::request::permission::NotPermitted;
 use abide_engine::request::{EngineError, Freshness};
 use abide_model::index::IndexQuery;
 use abide_model::protocol::Header;
-use abide_model::protocol::caller::REQUIRE_METADATA;
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream};
 use http::request::Parts;
@@ -86,7 +85,7 @@ impl IngressState {
         let mut restricted = self.engine.indexes().declared().iter().filter(|index| index.require.is_some());
         let service = self.engine.registry().get(&path.service).filter(|_| !self.is_anonymous_index(path));
         restricted.any(|index| index.definition.service == path.service && index.definition.name == path.index)
-            || service.is_some_and(|service| service.descriptor().options.metadata.contains_key(REQUIRE_METADATA))
+            || service.is_some_and(|service| service.descriptor().options.require.is_some())
     }
 }
 

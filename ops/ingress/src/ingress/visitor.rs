@@ -12,7 +12,7 @@ use abide_engine::request::anonymous;
 use abide_model::command::{Outcome, OutcomeKind};
 use abide_model::error::{HANDLER_PANIC, STATE_MISMATCH};
 use abide_model::protocol::CODE_METADATA;
-use abide_sdk::__private::IndexDeclaration;
+use abide_sdk::host::IndexDeclaration;
 use http::request::Parts;
 
 use super::directory::HandlerDirectory;

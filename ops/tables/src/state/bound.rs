@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use abide_engine::engine::Engine;
 use abide_sdk::Registry;
-use abide_sdk::service::Executable;
+use abide_sdk::host::Executable;
 use abide_sql::{ColumnType, SqlColumn, SqlErrorKind, Table};
 
 use super::typed::{KEY_COLUMN, ObjectType, code_site};

@@ -10,7 +10,7 @@ use abide_model::hold::CodeSite;
 use abide_model::id::ObjectId;
 use abide_model::table::{Fields, ObjectRow, Objects, Table as _};
 use abide_model::view::RawView;
-use abide_sdk::service::Executable;
+use abide_sdk::host::Executable;
 use abide_sql::{Cell, ColumnType, Scan, SqlColumn, SqlErrorKind, Table};
 use serde_json::Value;
 
@@ -49,7 +49,7 @@ pub(crate) struct ObjectType {
 
 impl ObjectType {
     pub(super) fn of(code: Arc<dyn Executable>) -> Self {
-        let defaults = catch_unwind(AssertUnwindSafe(|| abide_sdk::__private::default_fields(&*code)));
+        let defaults = catch_unwind(AssertUnwindSafe(|| abide_sdk::host::default_fields(&*code)));
         let defaults = defaults.ok().and_then(Result::ok).unwrap_or_default();
         let mut fields: BTreeMap<_, _> =
             defaults.iter().map(|(name, json)| (name.clone(), type_of_value(json))).collect();

@@ -1,6 +1,4 @@
 //! Ordinary Rust in handlers, tested against the real engine.
-//!
-//! `tests/released/5a508b6` tests the basics of the client, schedules and `World`.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
 mod backlogs;
@@ -18,6 +16,7 @@ mod collections;
 mod combined;
 mod converted_state;
 mod cron_timers;
+mod declared_schedules;
 mod dependencies;
 mod deploy_check;
 mod deploys;
@@ -33,6 +32,8 @@ mod indexes;
 mod inspection;
 mod jobs;
 mod limits;
+mod local_client;
+mod middleware;
 mod migrated_state;
 mod mistakes;
 mod names;
@@ -62,6 +63,7 @@ mod unordered;
 mod values;
 mod watches;
 mod webhooks;
+mod world;
 
 use std::fmt::{Debug, Display};
 use std::time::Duration;

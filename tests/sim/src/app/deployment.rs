@@ -9,10 +9,12 @@ use std::time::Duration;
 use abide_model::command::Access;
 use abide_model::protocol::{Code, End, Failure, Input, OneWayCall, Output, OutputResult, RawMessage, SetState, Value};
 use abide_model::trace::TraceParent;
-use abide_sdk::__private::TurnResponse;
-use abide_sdk::attempt::{Attempt, AttemptStart, Execution, StoredJournal};
-use abide_sdk::service::{Executable, Fields, Instance, RegistryBuilder, Remote, ServiceDescriptor, StateError};
-use abide_sdk::turn::{OutgoingSend, Read, Turn, TurnStart};
+use abide_sdk::host::{
+    Attempt, AttemptStart, Executable, Execution, Instance, OutgoingSend, Remote, StoredJournal, TurnResponse,
+    TurnStart,
+};
+use abide_sdk::service::{Fields, RegistryBuilder, ServiceDescriptor, StateError};
+use abide_sdk::{Read, Turn};
 use tokio::time::sleep;
 
 use crate::pauses::checks::check_start;

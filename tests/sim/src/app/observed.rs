@@ -3,12 +3,10 @@
 use std::sync::Arc;
 
 use abide_model::protocol::Failure;
-use abide_sdk::__private::{ReadBack, Settlement};
+use abide_sdk::host::outline::ServiceOutline;
+use abide_sdk::host::{Executable, FlowFuture, Instance, ReadBack, Settlement};
 use abide_sdk::macro_support::{IndexDeclaration, StateLayout, UnfitIndex};
-use abide_sdk::outline::ServiceOutline;
-use abide_sdk::service::{
-    Executable, Fields, FlowFuture, HandlerResult, Instance, Payload, RegistryBuilder, ServiceDescriptor, StateError,
-};
+use abide_sdk::service::{Fields, HandlerResult, Payload, RegistryBuilder, ServiceDescriptor, StateError};
 use abide_sdk::{AccessRequest, Flow, Read, Turn};
 use bytes::Bytes;
 

@@ -1,6 +1,6 @@
 //! Finds the values that one type can write and another cannot read, or does not keep.
 
-use abide_sdk::__private::outline::{Member, Shape};
+use abide_sdk::host::outline::{Member, Shape};
 
 /// The consequence for a written value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use abide_model::effect::Work;
 use abide_model::id::{InvocationId, NodeId, PartitionId};
 use abide_model::protocol::{Failure, Header};
 use abide_model::table::JournalRow;
-use abide_sdk::attempt::Weight;
+use abide_sdk::host::Weight;
 use bytes::Bytes;
 use prost::Message;
 

@@ -21,7 +21,7 @@ use abide_model::id::{InvocationId, NodeId, ObjectId, PartitionId};
 use abide_model::protocol::Failure;
 use abide_model::table::JournalRow;
 use abide_sdk::Registry;
-use abide_sdk::attempt::{LatestState, ObjectVersion, StateSender};
+use abide_sdk::host::{LatestState, ObjectVersion, StateSender};
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;

@@ -13,7 +13,7 @@ use abide_model::command::Form;
 use abide_model::id::InvocationId;
 use abide_model::quota::FLOW_MEMORY;
 use abide_sdk::Registry;
-use abide_sdk::attempt::{StoredJournal, Weight};
+use abide_sdk::host::{StoredJournal, Weight};
 
 use super::delegations;
 use crate::driver::load::journal;

@@ -12,7 +12,7 @@ use abide_model::id::{InvocationId, ObjectId};
 use abide_model::protocol::Code;
 use abide_model::table::{Invocations, Objects};
 use abide_model::view::{ReadError, View as _};
-use abide_sdk::attempt::{LatestState, ObjectVersion, StateSender};
+use abide_sdk::host::{LatestState, ObjectVersion, StateSender};
 use abide_storage::Overlay;
 
 use super::delegations::{DelegatedCollections, UnsentVersion};

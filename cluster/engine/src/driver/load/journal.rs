@@ -9,7 +9,7 @@ use abide_host::StartAttempt;
 use abide_model::id::InvocationId;
 use abide_model::table::{JournalRow, Journals};
 use abide_model::view::{RawView, ReadError, View as _};
-use abide_sdk::attempt::StoredJournal;
+use abide_sdk::host::StoredJournal;
 use abide_storage::Overlay;
 
 /// Bytes of a journal above which it is read on demand.

@@ -9,7 +9,7 @@ use abide_model::error;
 use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::index::{IndexQuery, IndexScan};
 use abide_model::protocol::scope::Scope;
-use abide_sdk::__private::IndexDeclaration;
+use abide_sdk::host::IndexDeclaration;
 use abide_sdk::service::ServiceDescriptor;
 use abide_sdk::{IndexRequest, Registry};
 

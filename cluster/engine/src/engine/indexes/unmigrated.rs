@@ -13,7 +13,7 @@ use abide_model::id::PartitionId;
 use abide_model::index::{IndexDefinition, IndexField};
 use abide_model::table::{Fields, Objects, Table as _, fields};
 use abide_model::view::{RawView, ReadError, RowKey, View as _};
-use abide_sdk::service::Executable;
+use abide_sdk::host::Executable;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde_json::Value;

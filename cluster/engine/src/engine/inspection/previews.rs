@@ -8,7 +8,7 @@ use abide_macros::boxed;
 use abide_model::id::{ObjectId, PartitionKey};
 use abide_model::table::{Objects, States, fields_apart};
 use abide_model::view::{RawView, ReadError, View as _};
-use abide_sdk::__private::is_record;
+use abide_sdk::host::is_record;
 use futures_util::future::try_join_all;
 
 use super::Inspection;

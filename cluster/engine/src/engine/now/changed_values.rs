@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use abide_api::{ProblemKind, ProblemRow, Severity};
-use abide_sdk::__private::{ChangedValue, changed_values};
 use abide_sdk::Registry;
+use abide_sdk::host::{ChangedValue, changed_values};
 
 use crate::cluster::wire::ChangedValueReport;
 

@@ -6,7 +6,8 @@ use abide_host::admission::{HandlerRequest, admit};
 use abide_host::trace::Tracer;
 use abide_model::command::Invoke;
 use abide_model::protocol::{Failure, Header};
-use abide_sdk::service::{Executable, Options};
+use abide_sdk::host::Executable;
+use abide_sdk::service::Options;
 use abide_sdk::{Registry, UnknownTarget};
 use bytes::Bytes;
 

@@ -9,7 +9,7 @@ use abide_model::command::Command;
 use abide_model::effect::Effect;
 use abide_model::id::{NodeId, PartitionId};
 use abide_partition::{Message, Partition};
-pub use abide_sdk::observer;
+pub use abide_sdk::host::observer;
 use abide_snapshot::{SnapshotKind, SnapshotMeta};
 use abide_storage::{
     ExportedRows, LogBatch, LogEntry, LogStore, MemLog, MemState, RecoveredLog, StateSnapshot, StateStore, StateWrite,

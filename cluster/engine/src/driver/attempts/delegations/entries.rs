@@ -16,7 +16,7 @@ use abide_model::id::ObjectId;
 use abide_model::protocol::Code;
 use abide_model::table::{Entries, Invocations, Objects, Table as _};
 use abide_model::view::{RawView, ReadError, View as _};
-use abide_sdk::attempt::ObjectVersion;
+use abide_sdk::host::ObjectVersion;
 use abide_storage::Overlay;
 use bytes::Bytes;
 use parking_lot::Mutex;

@@ -6,8 +6,8 @@ use abide_model::command::{Access, Append, Target};
 use abide_model::effect::Work;
 use abide_model::id::{PartitionId, PartitionKey};
 use abide_model::table::InvocationRow;
-use abide_sdk::attempt::Weight;
-use abide_sdk::service::{Executable, Fields, Instance, Kind, Options, ServiceDescriptor, StateError};
+use abide_sdk::host::{Executable, Instance, Weight};
+use abide_sdk::service::{Fields, Kind, Options, ServiceDescriptor, StateError};
 
 use super::*;
 use crate::cluster::SILENCE_MAX;
