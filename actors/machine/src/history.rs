@@ -292,3 +292,6 @@ impl Txn<'_> {
         if self.has_level(ORDERED_RESULTS) { ORDERED_PACKED_JOURNAL_BYTES_MAX } else { PACKED_JOURNAL_BYTES_MAX }
     }
 }
+
+#[cfg(test)]
+mod tests;

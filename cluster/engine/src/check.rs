@@ -111,7 +111,7 @@ pub struct ExportIndex {
     /// The ids of the indexes that this code declares.
     declared_indexes: BTreeSet<u64>,
     /// The number of nodes that have not been removed. `None` for a snapshot.
-    nodes: Option<usize>,
+    pub(crate) nodes: Option<usize>,
     /// Identifies the program of the node that answered.
     fingerprint: Option<u64>,
     /// Whether a running node has another program.

@@ -23,6 +23,7 @@
 //! | `mixed` | runs the workload and the checker of the crate `promises` without the model, and restores a random moment |
 //! | `audit` | the final checks |
 //! | `backup` | uploads the run's cuts to a faulty object store and restores them |
+//! | `recording` | writes the committed logs of a run to a file, for the replay by later builds |
 
 mod app;
 mod audit;
@@ -48,6 +49,7 @@ mod pauses;
 mod progress;
 mod projections;
 mod queries;
+mod recording;
 mod reruns;
 mod rng;
 mod run;
@@ -62,5 +64,6 @@ mod workload;
 pub use canary::Canary;
 pub use counts::EventCounts;
 pub use mixed::run_mixed;
+pub use recording::record;
 pub use run::{SeedReport, aim, has_transactions, run, run_lasting, run_planned, run_with_drivers};
 pub use violation::{Invariant, Violation};

@@ -3,6 +3,7 @@
 #![expect(clippy::print_stdout, reason = "a command line prints")]
 
 use std::num::NonZeroUsize;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -53,6 +54,13 @@ struct SimArguments {
     /// Keep one disk slow or one link broken, and check that work ends meanwhile
     #[arg(long, conflicts_with_all = ["canary", "keep", "drivers", "transactions", "mix", "planned"])]
     lasting: bool,
+    /// Write the committed logs of each seed to this folder, for the replay by later builds
+    #[arg(
+        long,
+        value_name = "FOLDER",
+        conflicts_with_all = ["canary", "keep", "drivers", "transactions", "mix", "planned", "lasting"]
+    )]
+    record: Option<PathBuf>,
     /// Nodes of a mixed run, instead of a random number
     #[arg(long, requires = "mix", value_parser = clap::value_parser!(u8).range(1..=5))]
     nodes: Option<u8>,
@@ -111,6 +119,10 @@ fn run_seed(arguments: &SimArguments, seed: u64) -> SeedReport {
     let (report, flag) = match (arguments.canary, arguments.keep) {
         (Some(canary), _) => (sim::aim(seed, canary, true), format!(" --canary {}", canary.name())),
         (None, Some(canary)) => (sim::aim(seed, canary, false), format!(" --keep {}", canary.name())),
+        (None, None) if let Some(folder) = &arguments.record => {
+            let report = sim::record(seed, folder).expect("the folder exists and is writable");
+            (report, format!(" --record {}", folder.display()))
+        }
         (None, None) if arguments.planned => (sim::run_planned(seed), " --planned".to_owned()),
         (None, None) if arguments.lasting => (sim::run_lasting(seed), " --lasting".to_owned()),
         (None, None) => match (arguments.mix, arguments.drivers) {

@@ -52,8 +52,11 @@ pub fn run_mixed(seed: u64, mix: FeatureMix, node_count: Option<u8>) -> SeedRepo
 }
 
 pub(crate) fn play(scenario: Scenario, mix: FeatureMix) -> SeedReport {
+    play_with(scenario, mix, &Arc::new(Monitor::new(scenario)))
+}
+
+pub(crate) fn play_with(scenario: Scenario, mix: FeatureMix, monitor: &Arc<Monitor>) -> SeedReport {
     let seed = scenario.seed;
-    let monitor = Arc::new(Monitor::new(scenario));
     let mut plan = ClusterPlan::new(registry(), seed);
     scenario.configure(&mut plan);
     plan.hooks = monitor.clone();
@@ -67,9 +70,9 @@ pub(crate) fn play(scenario: Scenario, mix: FeatureMix) -> SeedReport {
     holders::reset(scenario);
     let result = catch_unwind(AssertUnwindSafe(|| {
         let round = SimulatedCluster::run(plan, async |cluster| {
-            MixedRun { scenario, cluster: &cluster, monitor: &monitor }.simulate(mix, &store).await
+            MixedRun { scenario, cluster: &cluster, monitor }.simulate(mix, &store).await
         })?;
-        round.check_restore(scenario, &monitor, folder.path())
+        round.check_restore(scenario, monitor, folder.path())
     }));
     let violation = monitor.verdict().and(result.unwrap_or_else(|panic| Err(panicked(&*panic)))).err();
     let seen = monitor.lock();

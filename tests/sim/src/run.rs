@@ -87,7 +87,10 @@ pub fn aim(seed: u64, canary: Canary, is_active: bool) -> SeedReport {
 }
 
 pub(crate) fn play(scenario: Scenario) -> SeedReport {
-    let monitor = Arc::new(Monitor::new(scenario));
+    play_with(scenario, &Arc::new(Monitor::new(scenario)))
+}
+
+pub(crate) fn play_with(scenario: Scenario, monitor: &Arc<Monitor>) -> SeedReport {
     let mut plan = ClusterPlan::new(app::registry(Build::Old, scenario), scenario.seed);
     scenario.configure(&mut plan);
     plan.hooks = monitor.clone();
@@ -97,7 +100,7 @@ pub(crate) fn play(scenario: Scenario) -> SeedReport {
     holders::reset(scenario);
     let _broken_rule = deploys::break_rule(scenario);
     let result = catch_unwind(AssertUnwindSafe(|| {
-        SimulatedCluster::run(plan, async |cluster| simulate(scenario, &cluster, &monitor).await)?;
+        SimulatedCluster::run(plan, async |cluster| simulate(scenario, &cluster, monitor).await)?;
         let Observations { history, captures, counts, wallets, .. } = &mut *monitor.lock();
         audit::audit(scenario, history, wallets)?;
         backup::run(scenario, captures, history, counts)
