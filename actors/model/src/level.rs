@@ -11,8 +11,6 @@
 //! lack the field and apply as before. Only the leader then needs a gate, and only for one release.
 
 use crate::codec::LEVEL_17;
-use crate::error::BUILD_TOO_OLD;
-use crate::protocol::Failure;
 
 /// The feature level that is in force, so every node has its rules.
 #[derive(Clone, Copy, Debug)]
@@ -23,15 +21,6 @@ impl FeatureLevel {
     #[must_use]
     pub fn has(self, needed: u8) -> bool {
         self.0 >= u32::from(needed)
-    }
-
-    /// Fails with status 503 below `needed`. `lack` describes the older build, such as "without feeds".
-    #[inline]
-    pub fn require(self, needed: u8, lack: &str) -> Result<(), Failure> {
-        if self.has(needed) {
-            return Ok(());
-        }
-        Err(Failure::coded(503, BUILD_TOO_OLD, format!("some nodes run a build {lack}: upgrade them first")))
     }
 }
 

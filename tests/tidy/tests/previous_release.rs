@@ -3,7 +3,7 @@
 use crate::repository::read;
 
 /// The test programs that `ops/ci/previous-release.sh` runs.
-const PROGRAMS: [&str; 4] = ["agent", "samples", "tour", "usage"];
+const PROGRAMS: [&str; 5] = ["agent", "devices", "samples", "tour", "usage"];
 
 /// Returns the upgrade steps of `version` as one line, or an empty text if it has none.
 fn upgrade_steps(changelog: &str, version: &str) -> String {

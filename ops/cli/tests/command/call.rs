@@ -55,9 +55,7 @@ struct TillNode {
 impl TillNode {
     fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let mut config = Config::default();
-        config.data = dir.path().join("data");
-        config.partitions = 1;
+        let mut config = Config { data: dir.path().join("data"), partitions: 1, ..Config::default() };
         for addr in [&mut config.ingress.addr, &mut config.admin.addr, &mut config.peer.addr] {
             *addr = ([127, 0, 0, 1], 0).into();
         }

@@ -29,8 +29,7 @@ fn schedule(name: &str, handler: &str) -> Schedule {
 
 async fn start(dir: &Path, schedules: impl IntoIterator<Item = Schedule>) -> Result<Running, StartError> {
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let mut config = Config::default();
-    config.data = dir.join("data");
+    let mut config = Config { data: dir.join("data"), ..Config::default() };
     config.ingress.addr = any_port;
     config.admin.addr = any_port;
     config.peer.addr = any_port;

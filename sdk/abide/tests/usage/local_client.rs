@@ -57,8 +57,7 @@ impl Desk {
 
 async fn start(data: &Path) -> Running {
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let mut config = Config::default();
-    config.data = data.join("node");
+    let mut config = Config { data: data.join("node"), ..Config::default() };
     config.ingress.addr = any_port;
     config.admin.addr = any_port;
     config.peer.addr = any_port;

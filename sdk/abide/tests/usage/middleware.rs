@@ -54,9 +54,7 @@ async fn ask(router: &Router, path: &str, token: &str) -> (u16, String) {
 #[tokio::test]
 async fn node_in_a_web_program_runs_behind_its_middleware() {
     let dir = tempfile::tempdir().unwrap();
-    let mut config = Config::default();
-    config.data = dir.path().join("data");
-    config.partitions = 1;
+    let mut config = Config { data: dir.path().join("data"), partitions: 1, ..Config::default() };
     (config.ingress.addr, config.admin.addr) = ("127.0.0.1:0".parse().unwrap(), "127.0.0.1:0".parse().unwrap());
     config.peer.addr = "127.0.0.1:0".parse().unwrap();
     let node = Server::builder().bind::<Counter>().bind::<Ledger>().config(config).start().await.unwrap();

@@ -225,7 +225,7 @@ fn check_missing_key(release: &str) {
     assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("SN031"), "{output:?}");
 }
 
-async fn check_replay(release: &str) {
+fn check_replay(release: &str) {
     let program = unpack_backup(release, "bank");
     for sample in ["bank", "chat"] {
         run_on_backup(&program, &format!("snapshot ranges --from backup/{sample} --verify"));
@@ -289,9 +289,9 @@ macro_rules! archives {
                 check_restored_cut(RELEASE).await;
             }
 
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            async fn backups_replayed_reproduce_their_hashes_and_history() {
-                check_replay(RELEASE).await;
+            #[test]
+            fn backups_replayed_reproduce_their_hashes_and_history() {
+                check_replay(RELEASE);
             }
 
             #[test]
