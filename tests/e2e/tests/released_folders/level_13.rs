@@ -1,7 +1,9 @@
 //! The content that the archives of `80b251e5` added.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
 
+use abide_api::input;
 use e2e::http::{Sent, call_once, outcome_once};
 use e2e::{Process, ranking, transactions, wait};
 use serde_json::{Value, json};
@@ -79,6 +81,13 @@ async fn check_journals(process: &Process) {
         });
         let found: Value = process.ingress.json("/restate/lookup", target).ok().await;
         let id = found["invocationId"].as_str().unwrap();
+        // Since `be1b82d6`, the sample keeps these journals for only a day.
+        let details: Value = process.admin.get(&format!("/invocations/{id}")).ok().await;
+        let completed_at = input::time(details["completed_at"].as_str().unwrap()).unwrap();
+        let retention = input::duration(details["journal_retention"].as_str().unwrap()).unwrap();
+        if SystemTime::from(completed_at) + retention < SystemTime::now() + Duration::from_secs(600) {
+            continue;
+        }
         let journal: Value = process.admin.get(&format!("/invocations/{id}/journal")).ok().await;
         assert!(journal.to_string().contains(entry), "{journal}");
     }
