@@ -22,7 +22,8 @@ impl Upgrade {
         // A hold from an earlier upgrade may still be set, even if `abide cluster raise-level` has lifted it.
         let rule = format!(
             "must be 0, or a feature level from {floor} to {newest}. Remove the setting, or set it to {floor} to allow a \
-             rollback to the previous release"
+             rollback to the previous release. If `abide cluster status` shows a level below {floor}, first run `abide cluster \
+             raise-level` on that release"
         );
         check(self.hold_level == 0 || is_level, "upgrade.hold_level", &rule);
     }

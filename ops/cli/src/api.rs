@@ -177,7 +177,8 @@ impl HttpClient {
     fn read<T: DeserializeOwned>(&self, path: &Path, answer: &HttpResponse) -> Result<ParsedResponse<T>, CliError> {
         serde_json::from_str(&answer.body).map_err(|error| {
             CliError::Local(format!(
-                "{} at {} sent an invalid response to {} ({error}); is it an Abide node?",
+                "{} at {} sent an invalid response to {} ({error}); is it an Abide node? An older node needs \
+                 the command of its own release",
                 self.listener.what(),
                 self.base(),
                 path.0

@@ -117,6 +117,12 @@ fn unreached(view: &ClusterView, node: NodeId) -> Option<String> {
     }
 }
 
+/// Returns whether `node` runs, but its release cannot share a cluster with this one. The usual advice for an unreachable
+/// node would replace or restore a healthy one.
+fn is_of_distant_release(view: &ClusterView, node: NodeId) -> bool {
+    view.unreached.get(&node).is_some_and(|unreached| unreached.refusal == Some(Refusal::NoCommonProtocol))
+}
+
 /// Returns a node that hears `node`, although this one has missed it for longer than their views can differ.
 fn witness(view: &ClusterView, node: NodeId) -> Option<NodeId> {
     let is_missed = view.silent(node).is_none_or(|silent| silent >= 2 * SILENCE_MAX);
@@ -146,6 +152,11 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
         let stopped = Problem::new(Severity::Note, about, format!("{node} has just stopped gracefully"));
         let has_left = state == NodeState::Draining && view.is_empty(node);
         return Some(if has_left { stopped.with_action("it is empty: remove it") } else { stopped });
+    }
+    if !view.is_alive(node) && is_of_distant_release(view, node) {
+        let cause = format!("the releases of {node} and {} are too far apart for a rolling upgrade", view.own_node);
+        let action = "stop all nodes, then start all with the newer release";
+        return Some(Problem::new(Severity::Bad, about, cause).with_action(action));
     }
     if !view.is_alive(node) {
         let since = view.silent(node).map_or_else(String::new, |silent| format!(" for {}", span(silent)));

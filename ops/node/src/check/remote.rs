@@ -44,6 +44,10 @@ impl RequestError {
     }
 }
 
+/// Follows an error that a missing or unreadable export has caused.
+const WRONG_SOURCE: &str = "; either this is not the admin port, or the cluster is older than the previous release of \
+                            Abide. In that case, pass the location of its snapshots to `--check`";
+
 pub(super) struct ClusterSource {
     admin: AdminClient,
     index: ExportIndex,
@@ -54,11 +58,7 @@ impl ClusterSource {
         let admin = AdminClient::new(flags, runtime).map_err(CheckError::Source)?;
         let explain = |error: RequestError| {
             let advice = match &error {
-                RequestError::Status { status: StatusCode::NOT_FOUND, .. } => {
-                    "; either this is not the admin port, or the cluster runs an Abide without `GET /export`. In that \
-                     case, first deploy the unchanged application with this version of Abide, or pass the location of \
-                     its snapshots to `--check`"
-                }
+                RequestError::Status { status: StatusCode::NOT_FOUND, .. } => WRONG_SOURCE,
                 RequestError::Status { status: StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, .. } => {
                     "; set ABIDE_TOKEN to a token with the role `read`"
                 }
@@ -66,8 +66,9 @@ impl ClusterSource {
             };
             CheckError::Source(format!("{}: {error}{advice}", admin.base))
         };
-        let index: ExportIndex = serde_json::from_slice(&admin.get("/export").map_err(explain)?)
-            .map_err(|error| CheckError::Source(format!("{} is not the admin API of Abide: {error}", admin.base)))?;
+        let index: ExportIndex = serde_json::from_slice(&admin.get("/export").map_err(explain)?).map_err(|error| {
+            CheckError::Source(format!("{} sent an invalid export: {error}{WRONG_SOURCE}", admin.base))
+        })?;
         Ok(Self { admin, index })
     }
 

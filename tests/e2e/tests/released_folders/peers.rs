@@ -48,7 +48,9 @@ async fn older_release_is_refused_until_all_nodes_stop() {
     cluster.begin(1);
     wait::until("the new node names the upgrade step", || async {
         let log = cluster.node(1).log();
-        if log.contains(UPGRADE_STEP) { Ok(()) } else { Err(log) }
+        let status = cluster.node(1).admin.get("/cluster").answer().await.map(|status| status.text());
+        let is_in_status = status.as_ref().is_ok_and(|status| status.contains(UPGRADE_STEP));
+        if log.contains(UPGRADE_STEP) && is_in_status { Ok(()) } else { Err((log, status)) }
     })
     .await;
     assert_eq!(deposit(&cluster, 0).await, 2);

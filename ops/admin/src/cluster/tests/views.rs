@@ -140,6 +140,10 @@ async fn unreachable_node_is_reported_with_the_cause() {
             "bad: a node of another cluster answers at 10.0.0.3:5122: if the folder of n3 was",
         ),
         (Some(Refusal::WrongNode), "bad: another node answers at 10.0.0.3:5122; its replicas are"),
+        (
+            Some(Refusal::NoCommonProtocol),
+            "bad: the releases of n3 and n1 are too far apart for a rolling upgrade; stop all nodes, then start all",
+        ),
     ] {
         let fake = three();
         fake.cluster.not_reached(NodeId(3), unreached(refusal));

@@ -230,7 +230,7 @@ fn unusable_source_or_flag_exits_with_2() {
     let runtime = Runtime::new().unwrap();
     let serve = |router| serve_mock(&runtime, router);
     let earlier_release = serve(Router::new());
-    assert_unchecked(check_json::<old::Meter>(&earlier_release, &[]), "first deploy the unchanged application");
+    assert_unchecked(check_json::<old::Meter>(&earlier_release, &[]), "pass the location of its snapshots");
     let index = async || export_index().to_string();
     let empty_pages = serve(Router::new().route("/export", get(index)).route("/export/0", get(async || "")));
     assert_unchecked(check_json::<old::Meter>(&empty_pages, &[]), "incomplete");
