@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use abide_model::access::{AccessRow, TokenRow};
 use abide_model::hold::HoldsRow;
 use abide_model::id::{NodeId, PartitionId};
+use abide_model::level::{self, FeatureLevel};
 use abide_model::scope_rule::ScopeRulesRow;
 use abide_model::setting::{ONE_BUILD, PARTITION_BUILDS, Setting};
 use abide_model::subscription::SubscriptionsRow;
@@ -67,7 +68,7 @@ impl Wanted {
     pub fn runs_one_build(&self) -> bool {
         match self.settings.get(PARTITION_BUILDS.name) {
             Some(value) => value == ONE_BUILD,
-            None => self.cluster.features >= u32::from(abide_model::level::ONE_BUILD_BY_DEFAULT),
+            None => FeatureLevel(self.cluster.features).has(level::ONE_BUILD_BY_DEFAULT),
         }
     }
 

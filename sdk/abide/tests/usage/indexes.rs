@@ -90,6 +90,13 @@ impl Report {
         cx.sleep(MINUTE).await?;
         Ok([page?.hits.len(), count?.count as usize, all.keys.len()])
     }
+
+    async fn count_briefly(&self, cx: &mut Flow) -> Result<Option<u64>, Terminal> {
+        drop(cx.find(Task::by_owner()));
+        let count = cx.timeout(MINUTE, cx.count(Task::by_stage())).await.ok().transpose()?;
+        cx.sleep(MINUTE).await?;
+        Ok(count.map(|count| count.count))
+    }
 }
 
 fn open(rank: i64) -> Task {

@@ -103,7 +103,7 @@ fn has_stored_bounds<K: Ord + DeserializeOwned>(start: &Bound<Bytes>, end: &Boun
         && scope::journaling().is_none_or(|replay| replay.borrow_mut().follows_stored_bounds())
 }
 
-/// Returns `false` while a flow replays a range that it first read in stored order, and in flows before level 13.
+/// Returns `false` while a flow replays a range that it first read in stored order.
 fn may_sort(map: &CollectionHandle, stored: &Range<Bytes>) -> bool {
     let read = map.current().lock().id.filter(|_| !stored.is_empty());
     scope::journaling().is_none_or(|replay| replay.borrow_mut().sorts_keys(read))

@@ -6,6 +6,7 @@ use abide::testing::World;
 
 use super::deploys::PlainTask;
 use super::{MINUTE, Report, Stage, Task, fill};
+use crate::combined::Ending;
 use crate::rolling::Trio;
 use crate::{SECOND, assert_fails};
 
@@ -47,6 +48,21 @@ async fn query_that_expects_other_fields_is_refused_and_a_flow_waits_for_a_deplo
     // A node without the index selects the stored version with the expected fields.
     world.deploy(World::builder().bind::<PlainTask>().bind::<Report>()).await;
     assert_eq!(client.invocation(id).attach::<Vec<String>>().await.unwrap(), keys);
+}
+
+#[abide::test(bind(Task, Report))]
+async fn waiting_query_ends_with_a_timeout_a_cancellation_or_a_kill(world: World) {
+    let report = world.client().service::<Report>();
+    assert_eq!(report.count_briefly().await.unwrap(), Some(0));
+    world.deploy(World::builder().bind::<CostedTask>().bind::<Report>()).await;
+    assert_eq!(report.count_briefly().await.unwrap(), None);
+    for ending in [Ending::Cancel, Ending::Kill] {
+        let id = report.list(1).send().await.unwrap().id;
+        world.advance(SECOND).await;
+        assert_eq!(world.unfinished().len(), 1);
+        ending.interrupt(&world, id).await;
+        assert!(world.unfinished().is_empty(), "{ending:?}");
+    }
 }
 
 #[test]
