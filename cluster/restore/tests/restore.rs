@@ -291,6 +291,10 @@ async fn copy_of_an_older_folder_has_its_level() {
         save(&repository, id, 70, 12, vec![]).await;
     }
     restore(&repository, &options(folder.path())).await.unwrap();
+    // A restore writes at least the floor, so the folder gets the format that its own release would have written.
+    let file = folder.path().join("IDENTITY");
+    let floor = format!(r#""format": {}"#, codec::FLOOR);
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace(&floor, r#""format": 12"#)).unwrap();
     let options = CopyOptions { data: folder.path().into(), allow_incomplete: false, now: Millis(1) };
     let copied = copy(Arc::new(MemoryStore::default()), &options).await.unwrap();
     assert_eq!(copied.snapshots[0].created.manifest.meta.features, 12);

@@ -7,7 +7,7 @@ use crate::repository::{read, texts};
 use crate::targets::{source_files, targets};
 
 /// The measurements, sweeps and child programs that run in no tier, and the short day, which the second tier runs alone.
-const IGNORED: [&str; 18] = [
+const IGNORED: [&str; 19] = [
     "bugs_in_all_cells_are_contained",
     "child_opens_volume",
     "child_uploads",
@@ -20,7 +20,8 @@ const IGNORED: [&str; 18] = [
     "each_fault_delays_requests_by_at_most_5_s",
     "measure_cost_of_waiting_requests",
     "measure_fault_impact",
-    "released_cluster_partly_upgraded_allows_rollback",
+    "older_release_is_refused_until_all_nodes_stop",
+    "previous_release_partly_upgraded_allows_rollback",
     "single_node_with_held_level_goes_back_and_forward",
     "stalls_on_large_data_are_detected",
     "throughput",

@@ -120,11 +120,14 @@ impl EngineFixture {
 
     /// Submits `request` as a send and returns the command that the driver receives.
     fn send(&self, request: InvokeRequest) -> Invoke {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let engine = self.engine.clone();
         runtime.block_on(async {
             let sent = tokio::spawn(async move { engine.send(request).await });
-            tokio::task::yield_now().await;
+            // Another thread first checks that the argument decodes.
+            while self.events.is_empty() && !sent.is_finished() {
+                tokio::task::yield_now().await;
+            }
             let Ok(Event::Query(query)) = self.events.try_recv() else { panic!("nothing reached the driver") };
             let Query::Send { invoke, responder, .. } = *query else { panic!("another query") };
             let accepted = Accepted { invocation: invoke.id().unwrap(), known: false, execute_at: None };

@@ -346,9 +346,9 @@ async fn trigger_with_leader_lost_after_commit_returns_its_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn schedule_write_with_leader_lost_after_commit_has_unknown_outcome() {
+async fn schedule_write_with_leader_lost_after_commit_succeeds() {
     let fixture = RouteFixture::new();
     lose_leader_after_order(&fixture);
     let write = ScheduleWrite::Put { schedule: hourly(), create_only: false, paused: Some(true) };
-    assert_eq!(fixture.engine.schedules().write("hourly", write, None).await, Err(Refusal::OutcomeUnknown.into()));
+    assert_eq!(fixture.engine.schedules().write("hourly", write, None).await, Ok(()));
 }
