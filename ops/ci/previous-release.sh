@@ -22,7 +22,7 @@ extract() {
     git -C "$source" add samples sdk
     git -C "$source" apply --allow-empty "$previous/internal.patch"
     for file in $(git -C "$source" diff --name-only); do
-        git grep --quiet -E 'abide_[a-z]+::|testing::cluster|engine\(' "$commit" -- "$file" ||
+        git grep --quiet -E 'abide_[a-z]+::|testing::cluster|engine\(|lower_feature_level' "$commit" -- "$file" ||
             fail "internal.patch changes $file, which uses only the public API"
     done
     ln -s "$repository/samples/services/typescript/node_modules" "$source/samples/services/typescript/"
