@@ -34,7 +34,6 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
 pub use self::keys::KeyCount;
-#[cfg(feature = "testing")]
 pub(super) use self::prepared::RequestProgress;
 use super::read::PartitionReader;
 use super::route::RequestRouter;
