@@ -398,8 +398,8 @@ impl<P: Port> Env<P> {
 
     /// Returns the retry decision after `failures` failed attempts (at least 1) of `handler`.
     pub(crate) fn next(&self, handler: Option<(&BoundService, usize)>, failures: u32) -> Next {
-        let own = handler.and_then(|(service, handler)| service.options(handler).retry.as_ref());
-        let policy = own.unwrap_or(&self.settings.retry);
+        let wider = self.settings.retry;
+        let policy = handler.map_or(wider, |(service, handler)| service.options(handler).retry_policy(wider));
         policy.after(failures.max(1), self.random.fraction())
     }
 

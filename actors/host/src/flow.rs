@@ -367,7 +367,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         incarnation: work.incarnation,
         handled_len,
         last_failure,
-        retry: Some(service.options(handler).retry.unwrap_or(env.settings.retry)),
+        retry: Some(service.options(handler).retry_policy(env.settings.retry)),
         retries,
         state_bytes_max: Some(env.settings.cluster_rules.state_bytes_max()),
         ..start

@@ -87,7 +87,7 @@ pub(super) fn service(
         inactivity_timeout: friendly(options.inactivity.unwrap_or(defaults.suspend_after)),
         abort_timeout: friendly(options.abort.unwrap_or(ABORT_TIMEOUT)),
         enable_lazy_state: options.lazy_state.unwrap_or_default(),
-        retry_policy: policy(&options.retry.unwrap_or(defaults.retry)),
+        retry_policy: policy(&options.retry_policy(defaults.retry)),
         version: Some(service.version.clone()).filter(|version| !version.is_empty() && deployment.is_none()),
         state_ttl: options.state_ttl.map(friendly),
         documentation: service.documentation.clone(),
@@ -139,7 +139,7 @@ pub(super) fn handler(
         output_description: content_type(&handler.output),
         input_json_schema: handler.input.schema().cloned(),
         output_json_schema: handler.output.schema().cloned(),
-        retry_policy: handler.options.retry.as_ref().map(policy).unwrap_or_default(),
+        retry_policy: own.retry.map(|_| policy(&options.retry_policy(defaults.retry))).unwrap_or_default(),
         limits: limits(&handler.options),
     }
 }

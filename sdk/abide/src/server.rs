@@ -395,9 +395,6 @@ impl Running {
         if let Some(conflict) = registry.conflict() {
             return Err(StartError::System { what: "the node", source: std::io::Error::other(conflict) });
         }
-        for warning in registry.bound().flat_map(|service| service.warnings()) {
-            tracing::warn!("{warning}");
-        }
         #[cfg(feature = "sql")]
         abide_tables::install();
         let projections = projections

@@ -10,7 +10,7 @@ use abide_model::protocol::Failure;
 use bytes::Bytes;
 
 use crate::payload::Payload;
-use crate::retry::RetryPolicy;
+use crate::retry::{RetryArguments, RetryPolicy};
 
 /// The encoded return value of a handler, or the failure that its caller receives.
 pub type HandlerResult = Result<Bytes, Failure>;
@@ -52,8 +52,11 @@ pub const CREDENTIALS: [&str; 3] = abide_model::protocol::credentials::NAMES;
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Options {
-    /// The retry policy for failed attempts.
+    /// The retry policy for failed attempts. If it comes from an attribute, it shows the defaults for omitted options, which
+    /// [`Options::retry_policy`] replaces with the node's settings.
     pub retry: Option<RetryPolicy>,
+    /// The arguments from which an attribute made `retry`. `None` for a policy that inherits nothing.
+    retry_arguments: Option<RetryArguments>,
     /// How long results are kept: of requests with an idempotency key, of sends, and of a workflow's `run`.
     pub retention: Option<Duration>,
     /// How long journals of completed invocations are kept.
@@ -106,8 +109,15 @@ impl Options {
     /// Returns these options, with unset ones taken from `wider`.
     #[must_use]
     pub fn or(&self, wider: &Self) -> Self {
+        let is_set = self.retry.is_some() || wider.retry.is_some();
+        let retry_arguments = match (self.retry, wider.retry) {
+            (None, _) => wider.written_retry(),
+            (Some(_), None) => self.written_retry(),
+            (Some(_), Some(_)) => self.written_retry().zip(wider.written_retry()).map(|(own, wider)| own.or(wider)),
+        };
         Self {
-            retry: self.retry.or(wider.retry),
+            retry: is_set.then(|| self.retry_policy(wider.retry.unwrap_or_default())),
+            retry_arguments,
             retention: self.retention.or(wider.retention),
             journal_retention: self.journal_retention.or(wider.journal_retention),
             state_ttl: self.state_ttl.or(wider.state_ttl),
@@ -129,6 +139,26 @@ impl Options {
             later_names: self.later_names.clone(),
             metadata: self.metadata.clone(),
         }
+    }
+
+    /// Returns the retry policy on a node whose settings give the policy `wider`.
+    #[must_use]
+    pub fn retry_policy(&self, wider: RetryPolicy) -> RetryPolicy {
+        match self.written_retry() {
+            Some(arguments) => arguments.apply_to(wider),
+            None => self.retry.unwrap_or(wider),
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn __set_retry(&mut self, arguments: RetryArguments) {
+        self.retry = Some(arguments.apply_to(RetryPolicy::default()));
+        self.retry_arguments = Some(arguments);
+    }
+
+    /// Returns the arguments of the attribute, unless code has since assigned another policy to `retry`.
+    fn written_retry(&self) -> Option<RetryArguments> {
+        self.retry_arguments.filter(|arguments| self.retry == Some(arguments.apply_to(RetryPolicy::default())))
     }
 }
 

@@ -48,11 +48,6 @@ pub trait Executable: Send + Sync + 'static {
         StateLayout::UNKNOWN
     }
 
-    /// Describes the options that are probably mistakes. A node logs them at its start.
-    fn warnings(&self) -> Vec<String> {
-        Vec::new()
-    }
-
     /// Returns the reason why the indexes cannot be declared. It becomes a [`crate::Registry::conflict`].
     fn unfit_index(&self) -> Option<UnfitIndex> {
         None

@@ -184,10 +184,6 @@ pub trait KeptHandlers: Handlers {
     label = "write its handlers in an `impl` block with `#[handlers]`"
 )]
 pub trait Handlers: Entity {
-    /// The arguments of each handler's `retry` as they were written.
-    #[doc(hidden)]
-    const __RETRY_TEXTS: &'static [&'static str] = &[];
-
     /// Returns a descriptor for each handler.
     fn handlers() -> Vec<HandlerDescriptor>;
 
@@ -307,10 +303,6 @@ impl<T: Handlers> Executable for Executor<T> {
         T::__LAYOUT
     }
 
-    fn warnings(&self) -> Vec<String> {
-        reset_options(&self.descriptor, T::__RETRY_TEXTS)
-    }
-
     fn unfit_index(&self) -> Option<UnfitIndex> {
         T::__indexes().err()
     }
@@ -349,29 +341,6 @@ impl<T: Handlers> Executable for Executor<T> {
             provided: self.provided.clone(),
         }))
     }
-}
-
-/// Describes each option of the type that a handler's `retry` omits, and so resets. `texts` has one entry per handler.
-fn reset_options(service: &ServiceDescriptor, texts: &[&str]) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for (handler, text) in service.handlers.iter().zip(texts) {
-        let Some((own, wider)) = handler.options.retry.zip(service.options.retry) else { continue };
-        for (option, differs) in [
-            ("initial", own.initial != wider.initial),
-            ("factor", own.factor.total_cmp(&wider.factor).is_ne()),
-            ("max_interval", own.max_interval != wider.max_interval),
-            ("max_attempts", own.max_attempts != wider.max_attempts),
-            ("exhausted", own.exhausted != wider.exhausted),
-        ] {
-            if differs && !text.contains(option) {
-                warnings.push(format!(
-                    "`retry` of `{}/{}` resets the type's `{option}` to its default; set it on the handler too",
-                    service.name, handler.name
-                ));
-            }
-        }
-    }
-    warnings
 }
 
 /// Makes `values` current. The constant removes this code from a type without dependencies.

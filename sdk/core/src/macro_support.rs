@@ -39,7 +39,7 @@ pub use crate::log_page::LogPage;
 pub use crate::outline::{HandlerOutline, ServiceOutline};
 pub use crate::payload::{Payload, PayloadOf, WithSchema, WithoutSchema};
 pub use crate::provided::{NotProvided, Provided, ProvidedField};
-pub use crate::retry::{Exhausted, RetryPolicy};
+pub use crate::retry::{Exhausted, RetryArguments};
 pub use crate::state::loading::load;
 pub use crate::state::saving::{
     DescribedField, OtherField, TypedField, describes_fields, save, store_omitted, stores_omitted,

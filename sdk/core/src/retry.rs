@@ -100,6 +100,41 @@ impl RetryPolicy {
     }
 }
 
+/// The arguments of `retry(…)` in an attribute. Each omitted one is inherited.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct RetryArguments {
+    pub initial: Option<Duration>,
+    pub factor: Option<f64>,
+    pub max_interval: Option<Duration>,
+    pub max_attempts: Option<u32>,
+    pub exhausted: Option<Exhausted>,
+}
+
+impl RetryArguments {
+    /// Returns these arguments, with omitted ones taken from `wider`.
+    pub(crate) fn or(self, wider: Self) -> Self {
+        Self {
+            initial: self.initial.or(wider.initial),
+            factor: self.factor.or(wider.factor),
+            max_interval: self.max_interval.or(wider.max_interval),
+            max_attempts: self.max_attempts.or(wider.max_attempts),
+            exhausted: self.exhausted.or(wider.exhausted),
+        }
+    }
+
+    /// Returns `wider` with these arguments in place of its own.
+    pub(crate) fn apply_to(self, wider: RetryPolicy) -> RetryPolicy {
+        RetryPolicy {
+            initial: self.initial.unwrap_or(wider.initial),
+            factor: self.factor.unwrap_or(wider.factor),
+            max_interval: self.max_interval.unwrap_or(wider.max_interval),
+            max_attempts: self.max_attempts.or(wider.max_attempts),
+            exhausted: self.exhausted.unwrap_or(wider.exhausted),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

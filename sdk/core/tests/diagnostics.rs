@@ -15,7 +15,7 @@ struct BasketLine {
     count: u8,
 }
 
-#[object(retry(max_attempts = 3, exhausted = "fail"))]
+#[object]
 struct Basket {
     #[serde(alias = "sum")]
     total: u8,
@@ -24,7 +24,6 @@ struct Basket {
 
 #[handlers]
 impl Basket {
-    #[handler(retry(max_attempts = 70))]
     fn total(&self, _: &Read) -> u8 {
         self.total
     }
@@ -51,12 +50,6 @@ fn decoding_error_quotes_its_value_only_in_a_check() {
     }
     let failure = macro_support::argument::<Result<u8, u8>>("add", &Bytes::from(r#""777""#)).unwrap_err();
     assert!(failure.message.contains("unknown variant, expected `Ok` or `Err`"), "{}", failure.message);
-}
-
-#[test]
-fn handler_retry_warns_only_of_omitted_options_that_its_type_changes() {
-    let expected = "`retry` of `Basket/total` resets the type's `exhausted` to its default; set it on the handler too";
-    assert_eq!(basket().warnings(), [expected]);
 }
 
 static WARNINGS: Mutex<Vec<String>> = Mutex::new(Vec::new());

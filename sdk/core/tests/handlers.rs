@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
+use abide::__private::macro_support::RetryArguments;
 use abide::client::{
     Accepted, AcceptedStatus, BoxFuture, OutgoingRequest, SignalResult, Start, Stop, Transport, TransportError,
 };
@@ -203,7 +204,8 @@ fn options_follow_the_attributes() {
     assert_eq!(session.version, "2026-11");
     let day = Duration::from_secs(86_400);
     let mut wider = Options::default();
-    wider.retry = Some(RetryPolicy { initial: Duration::from_secs(2), ..RetryPolicy::default() });
+    let initial = Some(Duration::from_secs(2));
+    wider.__set_retry(RetryArguments { initial, ..RetryArguments::default() });
     wider.retention = Some(7 * day);
     wider.journal_retention = Some(day);
     wider.state_ttl = Some(30 * day);
@@ -215,7 +217,8 @@ fn options_follow_the_attributes() {
     wider.key_rate = Some(Rate { count: 10, per: Duration::from_secs(30) });
     assert_eq!((&session.options, &session.options_of(1)), (&wider, &wider));
     let mut own = Options::default();
-    own.retry = Some(RetryPolicy::attempts(1));
+    let once = RetryArguments { max_attempts: Some(1), exhausted: Some(Exhausted::Fail), ..RetryArguments::default() };
+    own.__set_retry(once);
     own.retention = Some(day / 24);
     own.journal_retention = Some(Duration::ZERO);
     own.priority = Some(Priority::High);
@@ -226,13 +229,34 @@ fn options_follow_the_attributes() {
     own.key_rate = Some(Rate { count: 1, per: Duration::from_millis(500) });
     assert_eq!(session.handlers[0].options, own);
     own.state_ttl = Some(30 * day);
+    own.__set_retry(RetryArguments { initial, ..once });
     assert_eq!(session.options_of(0), own);
     let mailer = registry.get("Mailer").unwrap().descriptor().clone();
     let mut expected = Options::default();
-    expected.retry = Some(RetryPolicy { max_attempts: Some(3), ..RetryPolicy::default() });
+    expected.__set_retry(RetryArguments { max_attempts: Some(3), ..RetryArguments::default() });
     expected.concurrency = Some(10);
     expected.rate = Some(Rate { count: 100, per: Duration::from_secs(1) });
     assert_eq!(mailer.options, expected);
+}
+
+#[test]
+fn omitted_retry_options_come_from_the_type_and_then_the_node() {
+    let session = Registry::builder().bind::<Session>().build().get("Session").unwrap().descriptor().clone();
+    let node = RetryPolicy::forever().initial(Duration::from_secs(9)).factor(5.0);
+    let of_type = node.initial(Duration::from_secs(2));
+    assert_eq!(session.options_of(1).retry_policy(node), of_type);
+    let of_handler = RetryPolicy { max_attempts: Some(1), exhausted: Exhausted::Fail, ..of_type };
+    assert_eq!(session.options_of(0).retry_policy(node), of_handler);
+    assert_eq!(Options::default().retry_policy(node), node);
+}
+
+#[test]
+fn assigned_retry_policy_inherits_nothing() {
+    let mut session = Registry::builder().bind::<Session>().build().get("Session").unwrap().descriptor().clone();
+    let node = RetryPolicy::default().factor(5.0);
+    session.options.retry = Some(RetryPolicy::forever());
+    assert_eq!(session.options_of(1).retry_policy(node), RetryPolicy::forever());
+    assert_eq!(session.options_of(0).retry_policy(node), RetryPolicy::attempts(1));
 }
 
 #[service(require = "billing", eager_steps = true)]

@@ -304,11 +304,6 @@ pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &
         let compare = handler.signature.argument.as_ref().map(|argument| outline::compare_argument(&argument.ty));
         quote!(#(#[cfg(#conditions)])* #pattern => { #read #compare })
     });
-    let retry_texts = named.iter().map(|(handler, _)| {
-        let conditions = &handler.conditions;
-        let text = handler.options.run.retry_text.as_deref().unwrap_or_default();
-        quote!(#(#[cfg(#conditions)])* #text)
-    });
     let authorize = authorize_method(&named);
     let outline = outline::method(entity, &named);
     let turn = (!turns.is_empty()).then(|| {
@@ -342,8 +337,6 @@ pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &
     quote! {
         #[allow(clippy::needless_update, clippy::needless_borrow, clippy::borrow_deref_ref)]
         impl #support::Handlers for #entity {
-            const __RETRY_TEXTS: &'static [&'static str] = &[#(#retry_texts),*];
-
             fn handlers() -> ::std::vec::Vec<#support::HandlerDescriptor> {
                 #[allow(unused_imports)]
                 use #support::{WithSchema as _, WithoutSchema as _};

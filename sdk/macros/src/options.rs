@@ -104,8 +104,6 @@ pub(crate) struct RunOptions {
     pub(crate) flow_option: Option<syn::Ident>,
     /// The names after the stored one.
     pub(crate) later_names: Vec<String>,
-    /// The arguments of `retry` as they were written.
-    pub(crate) retry_text: Option<String>,
 }
 
 impl RunOptions {
@@ -121,9 +119,6 @@ impl RunOptions {
         };
         if matches!(field, "concurrency" | "eager_steps") {
             self.flow_option = Some(syn::Ident::new(field, meta.path.span()));
-        }
-        if field == "retry" {
-            self.retry_text = meta.input.cursor().token_tree().map(|(arguments, _)| arguments.to_string());
         }
         self.set(meta, field, parse(meta)?)?;
         Ok(true)
@@ -170,6 +165,10 @@ impl RunOptions {
         let support = quote!(::abide::__private::macro_support);
         let mut assignments = Vec::new();
         for (field, value) in &self.fields {
+            if *field == "retry" {
+                assignments.push(quote!(__options.__set_retry(#value);));
+                continue;
+            }
             let value = match *field {
                 "anonymous" | "anonymous_indexes" => value.clone(),
                 "authorize" => quote!(true),
@@ -224,19 +223,16 @@ fn retry(meta: &ParseNestedMeta<'_>) -> Result<TokenStream> {
     let support = quote!(::abide::__private::macro_support);
     let mut fields = Vec::new();
     meta.parse_nested_meta(|meta| {
-        if meta.path.is_ident("initial") || meta.path.is_ident("max_interval") {
-            let field = &meta.path;
-            let duration = duration_of(&meta)?;
-            fields.push(quote!(#field: #duration));
+        let value = if meta.path.is_ident("initial") || meta.path.is_ident("max_interval") {
+            duration_of(&meta)?
         } else if meta.path.is_ident("factor") {
-            let factor = meta.value()?.parse::<LitFloat>()?;
-            fields.push(quote!(factor: #factor));
+            meta.value()?.parse::<LitFloat>()?.into_token_stream()
         } else if meta.path.is_ident("max_attempts") {
             let attempts = meta.value()?.parse::<LitInt>()?;
             if attempts.base10_parse::<u32>()? == 0 {
                 return Err(Error::new(attempts.span(), "the first attempt counts: write at least 1"));
             }
-            fields.push(quote!(max_attempts: ::core::option::Option::Some(#attempts)));
+            attempts.into_token_stream()
         } else if meta.path.is_ident("exhausted") {
             let end = meta.value()?.parse::<LitStr>()?;
             let end = match end.value().as_str() {
@@ -244,16 +240,18 @@ fn retry(meta: &ParseNestedMeta<'_>) -> Result<TokenStream> {
                 "fail" => quote!(Fail),
                 _ => return Err(Error::new(end.span(), "write \"pause\" (wait for an operator) or \"fail\"")),
             };
-            fields.push(quote!(exhausted: #support::Exhausted::#end));
+            quote!(#support::Exhausted::#end)
         } else {
             return Err(meta.error(
                 "unknown option; the options are `initial`, `factor`, `max_interval`, \
                  `max_attempts` and `exhausted`",
             ));
-        }
+        };
+        let field = &meta.path;
+        fields.push(quote!(#field: ::core::option::Option::Some(#value)));
         Ok(())
     })?;
-    Ok(quote!(#support::RetryPolicy { #(#fields,)* ..::core::default::Default::default() }))
+    Ok(quote!(#support::RetryArguments { #(#fields,)* ..::core::default::Default::default() }))
 }
 
 fn boolean(meta: &ParseNestedMeta<'_>) -> Result<TokenStream> {

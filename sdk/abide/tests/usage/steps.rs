@@ -291,3 +291,21 @@ fn retry_that_becomes_due_starts_beside_a_running_one() {
     });
     assert_eq!(started, "abab");
 }
+
+#[service(retry(max_attempts = 1, exhausted = "fail"))]
+struct Sms;
+
+#[handlers]
+impl Sms {
+    #[handler(retry(initial = "10ms"))]
+    async fn send(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.run("send", || async { Err(StepError::retryable("down")) }).await
+    }
+}
+
+#[abide::test(bind(Sms))]
+async fn handler_with_its_own_delay_keeps_the_attempts_of_its_type(world: World) {
+    let start = world.now();
+    assert_fails(world.client().service::<Sms>().send().await, "down");
+    assert!(world.now() < start.plus(10), "the step waited for a retry");
+}
