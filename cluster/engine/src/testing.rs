@@ -143,8 +143,7 @@ impl WorldBuilder {
     /// The world panics at its start if a field has no value. After `into_world`, it also panics if no bound type uses
     /// `T`, because the test would then reach the real dependency.
     pub fn provide<T: Send + Sync + 'static>(mut self, value: T) -> Self {
-        self.registry =
-            if self.is_from_server { self.registry.__provide_double(value) } else { self.registry.provide(value) };
+        self.registry = self.registry.__provide_double(value, self.is_from_server);
         self
     }
 

@@ -101,8 +101,9 @@ impl ServerBuilder {
         self
     }
 
-    /// Provides a dependency to all fields of type [`abide::Provided<T>`](crate::Provided), and replaces an earlier `T`.
-    /// The types may be bound before or after this call. The node refuses to start if a field has no value.
+    /// Provides a dependency to all fields of type [`abide::Provided<T>`](crate::Provided). The types may be bound
+    /// before or after this call. The node refuses to start if a field has no value, if no field receives `value`, or if
+    /// the program provides a second `T`.
     ///
     /// For a trait object, name the field's type: `provide::<Arc<dyn Bank>>(Arc::new(bank))`.
     #[must_use]

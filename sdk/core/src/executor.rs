@@ -273,7 +273,8 @@ impl<T: Handlers> Executor<T> {
 
     /// A node does not start with a missing value, but a rehearsal or a bare executor gets this far.
     fn check_provided(&self) -> Result<(), StateError> {
-        let is_missing = |field: &&ProvidedField| !self.provided.as_ref().is_some_and(|values| values.has(field));
+        let is_missing =
+            |field: &&ProvidedField| !self.provided.as_ref().is_some_and(|values| values.has(field.value_type()));
         let Some(field) = T::__PROVIDED.iter().find(is_missing) else { return Ok(()) };
         let reason = field.describe_missing(T::NAME);
         Err(StateError { object: T::NAME.to_owned(), field: None, found: None, reason })

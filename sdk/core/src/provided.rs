@@ -178,8 +178,8 @@ impl ProvidedValues {
         Arc::make_mut(&mut self.0).insert(TypeId::of::<T>(), Arc::new(value));
     }
 
-    pub(crate) fn has(&self, field: &ProvidedField) -> bool {
-        self.0.contains_key(&field.value_type())
+    pub(crate) fn has(&self, value_type: TypeId) -> bool {
+        self.0.contains_key(&value_type)
     }
 
     /// Makes these values current on this thread until the result is dropped.

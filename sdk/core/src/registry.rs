@@ -307,19 +307,20 @@ impl RegistryBuilder {
         })
     }
 
-    /// Provides `value` to all fields of type [`abide::Provided<T>`](crate::Provided), and replaces an earlier `T`. The
-    /// types may be bound before or after this call.
+    /// Provides `value` to all fields of type [`abide::Provided<T>`](crate::Provided). The types may be bound before or
+    /// after this call. A second `T`, or one that no field receives, is a [conflict](Registry::conflict).
     #[must_use]
     pub fn provide<T: Send + Sync + 'static>(mut self, value: T) -> Self {
         self.dependencies.provide(value);
         self
     }
 
-    /// Like [`RegistryBuilder::provide`], but it is a conflict if no bound type uses the value.
+    /// Like [`RegistryBuilder::provide`], but replaces an earlier `T`, for test worlds. An unused value is a conflict only
+    /// with `needs_field`.
     #[doc(hidden)]
     #[must_use]
-    pub fn __provide_double<T: Send + Sync + 'static>(mut self, value: T) -> Self {
-        self.dependencies.provide_double(value);
+    pub fn __provide_double<T: Send + Sync + 'static>(mut self, value: T, needs_field: bool) -> Self {
+        self.dependencies.replace(value, needs_field);
         self
     }
 

@@ -210,6 +210,29 @@ fn double_of_another_type_does_not_leave_the_real_value_in_place() {
 }
 
 #[test]
+fn second_value_of_one_type_is_refused() {
+    let registry = Registry::builder().bind::<Till>().provide(Fee(1)).provide(Fee(2)).build();
+    assert!(registry.conflict().unwrap().contains("two values of type `usage::dependencies::Fee`"));
+}
+
+#[test]
+fn value_that_no_field_receives_is_refused() {
+    let registry = Registry::builder().bind::<Till>().provide(Fee(1)).provide(Arc::new(Fee(2))).build();
+    assert!(registry.conflict().unwrap().contains("Arc<usage::dependencies::Fee>`, which no bound type uses"));
+}
+
+#[test]
+#[should_panic(expected = "two values of type")]
+fn world_of_a_program_with_a_second_value_does_not_start() {
+    server().provide(Fee(8)).into_world().run(async |_| {});
+}
+
+#[abide::test(world = World::builder().provide(Fee(1)).provide(Fee(2)).provide("unused"), bind(Till))]
+async fn world_without_a_server_takes_the_last_value_and_ignores_unused_ones(world: World) {
+    assert_eq!(world.client().service::<Till>().fee().await.unwrap(), 2);
+}
+
+#[test]
 fn own_type_named_provided_is_still_stored() {
     #[derive(Default, Serialize, Deserialize)]
     struct Provided<T>(T);
