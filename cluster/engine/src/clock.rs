@@ -55,8 +55,14 @@ pub(crate) struct NodeClocks {
 }
 
 #[cfg(feature = "testing")]
-pub(crate) fn is_simulated() -> bool {
+fn is_simulated() -> bool {
     NODE.with_borrow(Option::is_some)
+}
+
+/// Returns whether this thread runs a test world or a simulated cluster.
+#[cfg(feature = "testing")]
+pub(crate) fn is_virtual() -> bool {
+    VIRTUAL.get().is_some() || is_simulated()
 }
 
 #[cfg(feature = "testing")]

@@ -35,12 +35,28 @@ impl From<Handle> for Tasks {
     }
 }
 
-/// Runs blocking work on another thread. Returns `None` if the node stops first. A simulated process runs the work
-/// inline, so equal seeds give equal runs.
+/// Runs blocking work on another thread. Returns `None` if the node stops first. A test world or a simulated process
+/// runs the work inline, so equal seeds give equal runs.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     #[cfg(feature = "testing")]
-    if crate::clock::is_simulated() {
+    if crate::clock::is_virtual() {
         return Some(work());
     }
     tokio::task::spawn_blocking(work).await.ok()
+}
+
+#[cfg(all(test, feature = "testing"))]
+mod tests {
+    use std::thread::current;
+
+    use abide_model::id::Millis;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn blocking_work_leaves_the_thread_only_outside_of_a_world() {
+        assert_ne!(blocking(|| current().id()).await, Some(current().id()));
+        let _clock = crate::clock::follow_tokio(Millis(0));
+        assert_eq!(blocking(|| current().id()).await, Some(current().id()));
+    }
 }

@@ -64,3 +64,19 @@ async fn keys_and_backfill_beyond_one_page_reach_every_object(world: World) {
     assert_eq!([first.keys, second.keys].concat(), keys);
     assert_eq!(found(&client, Task::by_stage().limit(1_000)).await, keys);
 }
+
+#[test]
+fn world_with_queries_repeats_its_trace() {
+    let trace = || {
+        World::builder().bind::<Task>().bind::<Report>().seed(7).run(async |world| {
+            let client = world.client();
+            fill(&client, 3).await;
+            assert_eq!(client.service::<Report>().survey().await.unwrap(), [3, 3, 3]);
+            world.trace()
+        })
+    };
+    let first = trace();
+    for _ in 0..20 {
+        assert_eq!(trace(), first);
+    }
+}
