@@ -11,7 +11,7 @@ source=$work/source programs=$work/programs
 
 fail() { echo "error: $1" >&2 && exit 1; }
 
-# The copy is a repository of its own, so that `git diff` there prints the next version of the patch.
+# The copy is a repository of its own, so that `git diff` there prints the next version of upgrade.patch.
 extract() {
     git cat-file -e "$commit^{commit}" 2>/dev/null ||
         fail "this clone lacks the previous release $commit: run \`git fetch --unshallow\`, or clone the full history"
@@ -25,6 +25,9 @@ extract() {
         git grep --quiet -E 'abide_[a-z]+::|testing::cluster|engine\(|lower_feature_level' "$commit" -- "$file" ||
             fail "internal.patch changes $file, which uses only the public API"
     done
+    # Staging keeps the lines of the first patch out of `git diff`.
+    git -C "$source" add samples sdk
+    git -C "$source" apply --allow-empty "$previous/upgrade.patch"
     ln -s "$repository/samples/services/typescript/node_modules" "$source/samples/services/typescript/"
 }
 
