@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use abide_model::command::{Form, HandlerForm, Next, Outcome, Target};
+use abide_model::command::{Access, Form, HandlerForm, Next, Outcome, Target};
 use abide_model::hold::{CodeSite, Hold, HoldCause};
 use abide_model::id::{Millis, PartitionId, PartitionKey};
 use abide_model::index::IndexDefinition;
+use abide_model::limits;
 use abide_model::protocol::Failure;
 use abide_sdk::host::{Clock, Executable, QuerySlot};
 use abide_sdk::service::{HandlerDescriptor, Kind, Options, Registry, RetryPolicy};
@@ -390,6 +391,17 @@ impl<P: Port> Env<P> {
     /// Returns whether an accepted turn must wait for disk space, because its handler has sent messages before.
     pub(crate) fn slows(&self, service: &BoundService, target: &Target) -> bool {
         self.settings.sends.is_spent() && service.resolve(target).is_ok_and(|handler| service.senders[handler].get())
+    }
+
+    /// Returns how long the workflow `name` keeps the promises of a key without a run, in ms.
+    pub(crate) fn early_promise_ms(&self, name: &str) -> u64 {
+        let retention = self.settings.retention;
+        let of_run = self.service(name).and_then(|service| {
+            let handlers = &service.executable.descriptor().handlers;
+            let run = handlers.iter().position(|handler| handler.access == Access::Workflow)?;
+            Some(retention.result_ms(Access::Workflow, service.options(run)))
+        });
+        limits::early_promise_ms(of_run.unwrap_or(retention.workflow_ms))
     }
 
     pub(crate) fn partition_of(&self, key: &str) -> PartitionId {

@@ -187,11 +187,12 @@ impl Refusal {
     }
 }
 
-/// Returns the code of a failure from an `authorize` function, from its preconditions, an index, a hold or a
-/// watched deployment.
+/// Returns the code of a failure from an `authorize` function, from its preconditions, an index, a hold, a reused
+/// idempotency key or a watched deployment.
 fn code_of_check(failure: &Failure) -> Option<ErrorCode> {
     let codes = [
         error::HANDLER_HELD,
+        error::KEY_REUSED,
         error::ON_SOURCE,
         error::NOT_AUTHORIZED,
         error::HANDLER_PANIC,

@@ -6,6 +6,7 @@
 //! | subject | module | duty |
 //! |---|---|---|
 //! | invocations | [`accept`] | validates a request, detects duplicates, and queues, delays or starts it |
+//! | | [`idempotency`] | ties an idempotency key to the argument and the caller of a client's request |
 //! | | [`id_reuse`] | lets another request use the id of a refused or obstructed one |
 //! | | [`caller`] | records the verified caller of an invocation |
 //! | | [`mailbox`] | queues an object's exclusive invocations, and passes its key on |
@@ -15,6 +16,7 @@
 //! | flows | [`notify`] | appends results and signals to the journal that awaits them |
 //! | | [`signal`] | delivers signals and cancellations |
 //! | | [`promise`] | stores the promises of a workflow, and their waiters |
+//! | | [`early_promise`] | expires the promises of a workflow key without a run |
 //! | | [`sleeps`] | finds the pending sleeps of a journal |
 //! | | [`retries`] | wakes a flow whose steps wait for their retries |
 //! | | [`replay_boundary`] | records which journal entries the code has already handled |
@@ -64,11 +66,13 @@ pub(crate) mod complete;
 pub(crate) mod control;
 pub(crate) mod dead_letter;
 pub(crate) mod deploy_wakeup;
+pub(crate) mod early_promise;
 pub(crate) mod edit;
 pub(crate) mod erasure;
 pub(crate) mod expiry;
 pub(crate) mod feed;
 pub(crate) mod id_reuse;
+pub(crate) mod idempotency;
 pub(crate) mod import_source;
 pub(crate) mod index;
 pub(crate) mod journal_packing;

@@ -356,6 +356,10 @@ pub struct Invoke {
     /// otherwise. The rules ignore it.
     #[prost(fixed64, tag = "20")]
     pub request_token: u64,
+    /// The [`RequestDigest`](crate::idempotency::RequestDigest) of a client's request with an idempotency key; 0
+    /// otherwise. Ignored before level 17.
+    #[prost(fixed64, tag = "21")]
+    pub digest: u64,
     /// Whether the receiving node's code has an `authorize` function for this outside request. A leader without one
     /// refuses a direct call. The rules ignore it.
     #[prost(bool, tag = "70")]
@@ -570,6 +574,10 @@ pub struct Append {
     /// Ignored before level 16.
     #[prost(bool, tag = "11")]
     pub is_idle: bool,
+    /// How long the promises that the messages await or complete stay without a run, in ms; 0 means forever. Ignored
+    /// before level 17.
+    #[prost(uint64, tag = "12")]
+    pub early_promise_ms: u64,
     /// The [`Outcome::owner`], as far as the attempt knows it. Ignored before level 13.
     #[prost(message, optional, boxed, tag = "70")]
     pub owner: Option<Box<ResultOwner>>,

@@ -20,6 +20,7 @@ pub const CODES: &[(ErrorCode, &str)] = &[
     (NOT_PERMITTED, "not permitted for this identity"),
     (NOT_AUTHORIZED, "not authorized by the application"),
     (RESULT_WITHHELD, "result withheld"),
+    (KEY_REUSED, "idempotency key reused"),
     (FORBIDDEN, "not for this web page or host name"),
     (NOT_FOUND, "service, handler, invocation or node not found"),
     (TOO_SLOW, "request too slow"),
@@ -76,6 +77,8 @@ pub const NOT_PERMITTED: ErrorCode = ErrorCode(433);
 pub const NOT_AUTHORIZED: ErrorCode = ErrorCode(434);
 /// The invocation has run or is running, but this caller may not receive its result. The HTTP status is 410.
 pub const RESULT_WITHHELD: ErrorCode = ErrorCode(435);
+/// An earlier request used the idempotency key with another argument. The HTTP status is 422.
+pub const KEY_REUSED: ErrorCode = ErrorCode(436);
 /// A browser sent the request for a page of an origin that may not use the node, or under a name that is not the
 /// node's.
 pub const FORBIDDEN: ErrorCode = ErrorCode(403);

@@ -26,3 +26,9 @@ impl FeatureLevel {
 
 /// An unset `partition_builds` means `one`. Below this level it means `mixed`, because all leaders must agree.
 pub const ONE_BUILD_BY_DEFAULT: u8 = LEVEL_17;
+/// A client's request with an idempotency key stores its [digest](crate::idempotency::RequestDigest).
+pub const REQUEST_DIGESTS: u8 = LEVEL_17;
+/// A request that a client may retry keeps its result if it is cancelled or killed before its start.
+pub const RETAINED_CANCELLATIONS: u8 = LEVEL_17;
+/// The promises of a workflow key without a run expire.
+pub const EARLY_PROMISE_EXPIRY: u8 = LEVEL_17;

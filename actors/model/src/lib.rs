@@ -1,6 +1,7 @@
 //! The data types that all other crates share.
 //!
 //! - [`id`]: identifiers and their printed forms
+//! - [`idempotency`]: the digest that distinguishes a retry from a reused key
 //! - [`protocol`]: messages of the service protocol
 //! - [`command`], [`effect`]: commands of a partition's log and the effects of applying them
 //! - [`table`], [`view`]: persistent tables and read access to them
@@ -41,6 +42,7 @@ pub mod feed;
 pub mod handover;
 pub mod hold;
 pub mod id;
+pub mod idempotency;
 pub mod image;
 pub mod import;
 pub mod index;

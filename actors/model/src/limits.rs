@@ -204,3 +204,13 @@ const _: () = assert!(PARTITIONS_MAX == crate::id::PartitionId::META.0);
 // An oversized response would be replaced with a failure, which would abort the earlier parts of a committed
 // transaction.
 const _: () = assert!((PARTS_MAX + 1) * PART_BYTES_MAX < RESULT_BYTES_MAX);
+
+/// Time that a workflow without a retention keeps the promises of a key without a run, in ms.
+pub const UNRETAINED_PROMISE_MS: u64 = 60_000;
+
+/// Returns how long a workflow keeps the promises of a key without a run, in ms. It is never 0, because a webhook may
+/// overtake the start of any run.
+#[must_use]
+pub fn early_promise_ms(retention_ms: u64) -> u64 {
+    if retention_ms == 0 { UNRETAINED_PROMISE_MS } else { retention_ms }
+}

@@ -341,6 +341,7 @@ table! {
             Expiry::Index(id) => { out.u8(11); out.u64(id.0); }
             Expiry::Feed(service) => { out.u8(15); out.text(service); }
             Expiry::FeedMark { service, number } => { out.u8(16); out.text(service); out.u64(*number); }
+            Expiry::Promise(key) => { out.u8(17); out.text(&key.0.service); out.text(&key.0.key); out.text(&key.1); }
         }
     },
     |parts| {
@@ -364,6 +365,7 @@ table! {
             11 => Expiry::Index(IndexId(parts.u64()?)),
             15 => Expiry::Feed(parts.text()?),
             16 => Expiry::FeedMark { service: parts.text()?, number: parts.u64()? },
+            17 => Expiry::Promise(Box::new((ObjectId { service: parts.text()?, key: parts.text()? }, parts.text()?))),
             _ => return None,
         };
         Some(ExpiryKey { due, what })
@@ -805,6 +807,8 @@ pub enum Expiry {
     Feed(String),
     /// A row of [`FeedChanges`] that reports a removal.
     FeedMark { service: String, number: u64 },
+    /// A row of [`Promises`], unless its workflow has a run by then. Since level 17.
+    Promise(Box<(ObjectId, String)>),
 }
 
 /// The entries of a collection whose encoded keys are in `from..to`.

@@ -31,6 +31,7 @@ mod code;
 mod compaction;
 mod delegations;
 mod deployments;
+mod digest;
 mod entries;
 mod erasures;
 mod feeds;
@@ -131,6 +132,8 @@ use crate::transport::Transport;
 pub struct Engine(Arc<EngineInner>);
 
 struct EngineInner {
+    /// Identifies this node's code in the digests of requests.
+    build: u64,
     registry: Registry,
     retention: Retention,
     limiter: Limiter,
@@ -178,6 +181,8 @@ impl PeerAccess {
 
 /// The handler name of state edits. The form distinguishes them from a user's handler of this name.
 const EDIT: &str = "edit";
+/// The start of the idempotency keys that a test world adds, so that it can repeat requests after a crash.
+pub(crate) const WORLD_KEY_PREFIX: &str = "world-";
 
 impl Engine {
     #[must_use]
@@ -223,7 +228,10 @@ impl Engine {
         let usage = QuotaUsage::new(router.clone(), reader.clone());
         let erasures = Erasures::new(router.clone(), reader.clone(), holds.clone(), registry.clone());
         let sources = SubscriptionSources::new(router.clone(), reader.clone(), registry.clone(), retention);
+        // A test world has no program of its own, but each of its deploys starts a new engine.
+        let build = holds.fingerprint().unwrap_or_else(|| clock::now().0);
         let inner = Arc::new(EngineInner {
+            build,
             registry,
             retention,
             limiter,
@@ -728,6 +736,11 @@ impl Engine {
         self.0.router.propose_in(partition, body).await
     }
 
+    /// Returns whether a test world has added `key`. The test's request had none, so the rules of keys must not apply.
+    fn is_key_of_world(&self, key: &str) -> bool {
+        cfg!(feature = "testing") && self.0.router.peers().is_none() && key.starts_with(WORLD_KEY_PREFIX)
+    }
+
     /// Builds the invocation for a request. Every refusal here precedes the first copy, so nothing was accepted.
     fn prepare(&self, request: InvokeRequest, delivery: Delivery) -> Result<Prepared, EngineError> {
         let one_way = delivery == Delivery::OneWay;
@@ -761,6 +774,12 @@ impl Engine {
         }
         if executable.descriptor().authorizes(Some(index)) {
             authorize::mark(&mut invoke);
+        }
+        if invoke.idempotency_key.as_deref().is_some_and(|key| !self.is_key_of_world(key)) {
+            let is_deployed = executable.remote().is_some();
+            let digest =
+                if is_deployed { digest::of_deployed(&invoke) } else { digest::of_native(&invoke, self.0.build) };
+            invoke.digest = digest.0;
         }
         if !one_way
             && let Err(refusal) = self.0.router.host().containment().holds().admit(|| CodeSite::of_invoke(&invoke))

@@ -138,8 +138,9 @@ async fn idempotency_key_deduplicates_requests() {
     let http = &process.ingress;
     let first = http.json("/Counter/c/add", 5).key("k").expect().await;
     assert_eq!((first.status, first.text().as_str(), first.header("idempotency-expires")), (200, "5", ""));
-    // A retry's argument is ignored.
-    let again = http.json("/Counter/c/add", 6).key("k").expect().await;
+    let other = http.json("/Counter/c/add", 6).key("k").expect().await;
+    assert!(other.status == 422 && other.text().contains("AB0436"), "{}", other.text());
+    let again = http.json("/Counter/c/add", 5).key("k").expect().await;
     assert_eq!((again.status, again.text().as_str()), (200, "5"));
     assert_eq!(again.header("x-restate-id"), first.header("x-restate-id"));
     let expires = again.header("idempotency-expires");

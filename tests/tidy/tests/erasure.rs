@@ -35,7 +35,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("Takeovers", Follows(&["Invocations"])),
     ("ActiveBuilds", NoData),
     ("Promises", Scanned),
-    ("Expiries", Follows(&["Completions", "Objects", "Entries"])),
+    ("Expiries", Follows(&["Completions", "Objects", "Entries", "Promises"])),
     ("Failures", Follows(&["Invocations"])),
     ("Letters", Scanned),
     ("LetterBounds", NoData),

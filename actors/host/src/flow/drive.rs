@@ -434,7 +434,9 @@ impl<P: Port> AttemptTask<P> {
         unique.retain(|index| messages.iter().any(|message| is_chosen_value(message, index)));
         // A later version may still repair a flow whose steps have only failed.
         let has_only_failures = !messages.is_empty() && messages.iter().all(|it| it.code() == Code::STEP_FAILED);
+        let writes_promise = messages.iter().any(|it| matches!(it.code(), Code::GET_PROMISE | Code::COMPLETE_PROMISE));
         Append {
+            early_promise_ms: if writes_promise { self.env.early_promise_ms(&self.service) } else { 0 },
             unique,
             id: Bytes::copy_from_slice(&self.id.to_bytes()),
             term: self.term,

@@ -16,6 +16,7 @@ use abide_model::command::{Append, FlowMessage, Outcome, Target};
 use abide_model::effect::{Effect, RuleWarning};
 use abide_model::erasure::Removal;
 use abide_model::id::{InvocationId, ObjectId};
+use abide_model::level;
 use abide_model::protocol::{Code, Failure, Output, OutputResult, PlainCommand, RawMessage};
 use abide_model::table::{Empty, InvocationRow, Journals, Status};
 use abide_model::trace::SpanOutcome;
@@ -40,6 +41,8 @@ struct AppendingAttempt {
     state_changed: bool,
     seen: u32,
     last_step: Option<StepEntry>,
+    /// As [`Append::early_promise_ms`]. It is 0 for a run, whose promises expire with its result.
+    early_promise_ms: u64,
     /// The last Output of this append.
     output: Option<Output>,
 }
@@ -84,6 +87,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> 
     }
     let exclusive = row.target.as_ref().is_some_and(|target| target.writable_object().is_some());
     let object = row.target.as_ref().and_then(Target::object);
+    let may_be_early = !exclusive && txn.has_level(level::EARLY_PROMISE_EXPIRY);
     let mut attempt = AppendingAttempt {
         id,
         row,
@@ -92,6 +96,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> 
         state_changed: false,
         seen: append.seen,
         last_step,
+        early_promise_ms: if may_be_early { append.early_promise_ms } else { 0 },
         output: None,
     };
     attempt.row.idle_from = if append.is_idle && txn.has_level(history::IDLE_MARKS) { append.seen } else { 0 };

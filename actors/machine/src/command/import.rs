@@ -57,7 +57,7 @@ fn carry_out(txn: &mut Txn<'_>, action: ImportAction) -> Result<Answer, ReadErro
         ImportAction::Alias(alias) => return add_alias(txn, alias),
         ImportAction::Promise(ImportedPromise { object, name, result: Some(result) }) => {
             let run = InvocationId::workflow(&object.service, &object.key);
-            promise::complete(txn, &(object.into(), name), run, result)?;
+            promise::complete(txn, &(object.into(), name), run, result, 0)?;
         }
         ImportAction::Promise(_) => return Ok(refusal::invalid("the promise has no result")),
         ImportAction::Open(object) => import_source::open(txn, &object.into())?,

@@ -7,6 +7,7 @@
 //! | duplicate of an invocation that only refused another caller | replaces it |
 //! | a send that repeats a call which ends at an obstacle | replaces it |
 //! | a call that repeats a transaction in another order | refused with 422 |
+//! | a client's duplicate with another argument | refused with 422; see [`idempotency`] |
 //! | duplicate of a completed invocation | answered with the stored result |
 //! | duplicate of an active invocation | waits for the same result, unless it has too many waiters |
 //! | duplicate of an erased invocation | see [`erasure::remains`] |
@@ -20,22 +21,23 @@
 //! | otherwise | its first attempt starts |
 
 use abide_model::command::{Access, Form, Invoke, Outcome, Target};
-use abide_model::effect::{Answer, Effect, RuleWarning, Work};
+use abide_model::effect::{Answer, Effect, Work};
 use abide_model::error::{INVALID_REQUEST, MAILBOX_FULL};
 use abide_model::id::{InvocationId, Millis};
-use abide_model::limits;
+use abide_model::idempotency::RequestDigest;
 use abide_model::protocol::{Code, Failure, Input, RawMessage, Value};
 use abide_model::quota::journal_entry_bytes;
 use abide_model::restart::RestartOrigin;
 use abide_model::table::{Completions, InvocationRow, Invocations, JournalRow, Journals, Objects, Status, TimerKey};
 use abide_model::trace::SpanOutcome;
 use abide_model::view::ReadError;
+use abide_model::{level, limits};
 use bytes::Bytes;
 use prost::Message as _;
 
 use super::{
-    dead_letter, edit, erasure, import_source, mailbox, named_timer, notify, start, trace, transaction_order,
-    transaction_part,
+    dead_letter, early_promise, edit, erasure, idempotency, import_source, mailbox, named_timer, notify, start, trace,
+    transaction_order, transaction_part,
 };
 use crate::history;
 use crate::txn::Txn;
@@ -101,6 +103,11 @@ fn accept_with(
     txn.emit(Effect::Accepted { request, invocation: id, known: false, execute_at: is_delayed.then_some(due) });
     if invoke.is_timer {
         named_timer::set(txn, id, &target, invoke.idempotency_key.as_deref())?;
+    }
+    if let Some(workflow) = target.run_object()
+        && txn.has_level(level::EARLY_PROMISE_EXPIRY)
+    {
+        early_promise::remove_outdated(txn, &workflow, invoke.retention_ms)?;
     }
     transaction_part::store_later(txn, id, &target, &invoke.parts);
     let is_flow = target.form() == Form::Flow && target.part.is_none();
@@ -272,8 +279,10 @@ pub(crate) fn answer_if_known(
         if let Some(failure) = transaction_part::refuse_reordered(invoke, row.target.as_ref()) {
             return refuse(txn, request, invoke, failure).map(|()| true);
         }
+        if idempotency::is_reused(txn, invoke, id, RequestDigest(row.digest), row.input_checksum) {
+            return refuse(txn, request, invoke, Failure::reused_key()).map(|()| true);
+        }
         trace::duplicate(txn, invoke, row.trace.as_deref());
-        warn_of_other_input(txn, id, invoke, row.input_checksum);
         known(txn, row.execute_at);
         let outcome = row.outcome.unwrap_or_default();
         if let Some(sink) = &invoke.sink {
@@ -288,8 +297,10 @@ pub(crate) fn answer_if_known(
         if let Some(failure) = transaction_part::refuse_reordered(invoke, row.target.as_ref()) {
             return refuse(txn, request, invoke, failure).map(|()| true);
         }
+        if idempotency::is_reused(txn, invoke, id, RequestDigest(row.digest), row.input_checksum) {
+            return refuse(txn, request, invoke, Failure::reused_key()).map(|()| true);
+        }
         trace::duplicate(txn, invoke, row.trace.as_deref());
-        warn_of_other_input(txn, id, invoke, row.input_checksum);
         match row.status {
             // Rows from before `history::EXECUTION_TIMES` have the time only in their status.
             Some(Status::Scheduled(due)) if row.execute_at == 0 => known(txn, due),
@@ -302,21 +313,6 @@ pub(crate) fn answer_if_known(
         return Ok(true);
     }
     Ok(false)
-}
-
-#[inline]
-pub(crate) fn input_checksum(txn: &Txn<'_>, invoke: &Invoke) -> u32 {
-    let is_compared = invoke.idempotency_key.is_some() && txn.has_level(history::INPUT_CHECKSUMS);
-    if is_compared { InvocationRow::checksum_of(&invoke.input) } else { 0 }
-}
-
-/// A refusal would break the clients whose retries differ, for example in a timestamp.
-fn warn_of_other_input(txn: &mut Txn<'_>, first: InvocationId, invoke: &Invoke, stored: u32) {
-    let repeated = input_checksum(txn, invoke);
-    if stored != 0 && repeated != 0 && stored != repeated {
-        let Target { service, handler, .. } = invoke.target.clone().unwrap_or_default();
-        txn.emit(Effect::Warn(Box::new(RuleWarning::ReusedKey { service, handler, first })));
-    }
 }
 
 /// Returns whether `invoke` calls a workflow's `run` that another request started.
@@ -376,7 +372,8 @@ fn record_with(
         chain: invoke.chain.clone(),
         restarted_from: invoke.restarted_from.clone(),
         trace: trace::begin(txn, invoke),
-        input_checksum: input_checksum(txn, invoke),
+        input_checksum: idempotency::input_checksum(txn, invoke),
+        digest: idempotency::digest(txn, invoke),
         is_withdrawable: invoke.is_timer && txn.has_level(history::TIMER_STARTS),
         ..InvocationRow::accepted(invoke, now)
     }

@@ -3,6 +3,7 @@
 use abide_model::command::{Invoke, Outcome, Target};
 use abide_model::effect::{Effect, Origin};
 use abide_model::id::{InvocationId, Millis, ObjectId};
+use abide_model::idempotency::RequestDigest;
 use abide_model::protocol::credentials::{self, is_credential, is_secret};
 use abide_model::protocol::{Code, Failure, Input, RawMessage, Value};
 use abide_model::table::{
@@ -14,8 +15,8 @@ use abide_model::view::ReadError;
 use super::journal_packing::{self, RetainedJournal};
 use super::sleeps::OpenSleeps;
 use super::{
-    collection, dead_letter, edit, erasure, expiry, mailbox, named_timer, notify, permit, prepared, retained_result,
-    trace, transaction_part,
+    collection, dead_letter, edit, erasure, expiry, idempotency, mailbox, named_timer, notify, permit, prepared,
+    retained_result, start, trace, transaction_part,
 };
 use crate::history;
 use crate::txn::Txn;
@@ -40,6 +41,8 @@ pub(crate) enum EndCause {
 pub(crate) enum Record {
     /// The result and the journal stay for their retention times.
     Retained,
+    /// Like `Retained`, for an invocation that never started. A retry of its request then does not run it.
+    Unstarted,
     /// The invocation never started. Nothing stays, so its id can be used again.
     Withdrawn,
 }
@@ -79,6 +82,9 @@ pub(crate) fn end(
             sinks = &[];
         }
     }
+    if RequestDigest(row.digest).is_private() {
+        idempotency::make_private(&mut outcome, &start::work(txn, id, row)?.headers);
+    }
     transaction_part::name_in_failure(row, &mut outcome, cause);
     forget_timers(txn, id, row)?;
     if row.is_timer {
@@ -96,7 +102,7 @@ pub(crate) fn end(
     dead_letter::leave(txn, id, row, &outcome, last_failure.as_deref(), cause)?;
     transaction_part::forget(txn, id, row)?;
     prepared::forget(txn, id, row)?;
-    let is_retained = record == Record::Retained && !erasure::results::is_erased(txn, id, row.target.as_ref())?;
+    let is_retained = record != Record::Withdrawn && !erasure::results::is_erased(txn, id, row.target.as_ref())?;
     let keeps_journal = is_retained && row.journal_retention_ms > 0;
     if !keeps_journal {
         expiry::drop_journal(txn, id, row.journal_len);
@@ -117,7 +123,7 @@ pub(crate) fn end(
     for sink in sinks {
         notify::respond(txn, id, sink, Some(outcome.clone()))?;
     }
-    let withdrawn = record == Record::Withdrawn;
+    let withdrawn = record != Record::Retained;
     let origin = Box::new(Origin { withdrawn, last_failure, ..Origin::of(row, txn.now()) });
     txn.emit(Effect::Completed { invocation: id, target, outcome, expires_at: None, origin });
     if cause != EndCause::Turn {
@@ -179,7 +185,11 @@ pub(crate) fn complete_at_once(
     let mut row = InvocationRow::accepted(&invoke, txn.now());
     if row.retention_ms > 0 || row.journal_retention_ms > 0 {
         super::caller::of(txn, &invoke).clone_into(&mut row.caller);
-        row.input_checksum = super::accept::input_checksum(txn, &invoke);
+        row.input_checksum = idempotency::input_checksum(txn, &invoke);
+    }
+    row.digest = idempotency::digest(txn, &invoke);
+    if RequestDigest(row.digest).is_private() {
+        idempotency::make_private(&mut outcome, &invoke.headers);
     }
     row.trace = trace::begin(txn, &invoke);
     if row.trace.is_some() {

@@ -5,8 +5,8 @@
 //!
 //! | state | cancel | kill | pause | resume | restart | reschedule | purge, purge-journal |
 //! |---|---|---|---|---|---|---|---|
-//! | scheduled | ends without a record | ends without a record | 409 | 425 | 425 | moved, or started | 409 |
-//! | pending, never started | ends without a record | ends without a record | 409 | 425 | 425 | 409 | 409 |
+//! | scheduled | ends unstarted | ends unstarted | 409 | 425 | 425 | moved, or started | 409 |
+//! | pending, never started | ends unstarted | ends unstarted | 409 | 425 | 425 | 409 | 409 |
 //! | running | signal appended; a turn ends | ends | paused, the attempt is stopped | nothing to do | 409 | 409 | 409 |
 //! | backing off | signal appended, started; a turn ends | ends | paused | started | 409 | 409 | 409 |
 //! | suspended | signal appended; started if it awaits the signal | ends | paused | started | 409 | 409 | 409 |
@@ -15,7 +15,8 @@
 //! | unknown | not found | not found | not found | not found | not found | not found | not found |
 //!
 //! *ends* means that the invocation and all its callees fail with 409. Ending frees the key. In every state, cancel or
-//! kill ends a turn, and kill ends a flow. A [`prepared`] turn is the exception.
+//! kill ends a turn, and kill ends a flow. A [`prepared`] turn is the exception. An invocation that *ends unstarted*
+//! leaves a record only if a client may [retry](super::idempotency) its request.
 
 pub(crate) mod kept;
 mod kill;

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | a result | its journal |
 //! | the result of a workflow's `run` | its journal, and the workflow's promises, state and row; many promises are removed in chunks, and the result with the last chunk |
+//! | a promise of a workflow key without a run | see [`early_promise`] |
 //! | a journal | nothing; the result stays |
 //! | the state of an object | see [`super::state`] |
 //! | a range of a collection's entries | nothing; the range is removed in chunks |
@@ -26,7 +27,7 @@ use abide_model::table::{
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
-use super::{collection, deploy_wakeup, erasure, feed, limit, promise, retained_result, state};
+use super::{collection, deploy_wakeup, early_promise, erasure, feed, limit, promise, retained_result, state};
 use crate::txn::Txn;
 
 /// The number of waiting entries at which a pause ends. Calls wait while the command reads their results.
@@ -194,6 +195,7 @@ fn forget(txn: &mut Txn<'_>, key: &ExpiryKey) -> Result<usize, ReadError> {
             _ => Ok(0),
         },
         Expiry::State(object) => state::expire(txn, object, key.due),
+        Expiry::Promise(promise) => early_promise::expire(txn, promise, key.due),
         Expiry::Receipt(key) => {
             txn.delete::<Receipts>(key);
             Ok(1)

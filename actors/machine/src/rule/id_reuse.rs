@@ -12,7 +12,7 @@ use abide_model::table::{CompletionRow, Completions, InvocationRow, Invocations}
 use abide_model::view::ReadError;
 
 use super::complete::{self, EndCause, Record};
-use super::{erasure, expiry, postpone, retained_result, route, start};
+use super::{erasure, expiry, idempotency, postpone, retained_result, route, start};
 use crate::history;
 use crate::txn::Txn;
 
@@ -60,7 +60,7 @@ pub(crate) fn keep_standby(
             && (may_be_obstructed(&row) || may_be_refused(txn, id, &row)?)
     };
     if is_kept {
-        row.standby = Some(Box::new(invoke.clone()));
+        row.standby = Some(Box::new(Invoke { digest: idempotency::digest(txn, invoke), ..invoke.clone() }));
         txn.put::<Invocations>(&id, &row);
     }
     Ok(())

@@ -1,5 +1,7 @@
 //! Promises of a workflow. Any of its handlers may await a promise or complete it, and only the first completion
 //! counts. A promise has a row once it is completed or awaited.
+//!
+//! It expires with the result of the run, or as an [`early_promise`] after the `early_ms` of its writer.
 
 use abide_model::command::{Outcome, Sink};
 use abide_model::error::NOT_FOUND;
@@ -10,7 +12,7 @@ use abide_model::table::key::KeyWriter;
 use abide_model::table::{Invocations, PromiseRow, Promises, Table};
 use abide_model::view::{ReadError, RowKey};
 
-use super::notify;
+use super::{early_promise, notify};
 use crate::txn::Txn;
 
 fn outcome(result: PromiseResult) -> Outcome {
@@ -26,6 +28,7 @@ pub(crate) fn wait(
     promise: &(ObjectId, String),
     row: &mut PromiseRow,
     sink: Sink,
+    early_ms: u64,
 ) -> Result<bool, ReadError> {
     if row.listeners.len() >= SINKS_MAX {
         forget_gone(txn, row)?;
@@ -33,6 +36,10 @@ pub(crate) fn wait(
     let fits = row.listeners.len() < SINKS_MAX;
     if fits {
         row.listeners.push(sink);
+        // A stream of new waiters must not keep the earlier ones waiting forever.
+        if row.expires_at == 0 {
+            early_promise::renew(txn, promise, row, early_ms)?;
+        }
         txn.put::<Promises>(promise, row);
     }
     Ok(fits)
@@ -57,6 +64,7 @@ pub(crate) fn complete(
     promise: &(ObjectId, String),
     by: InvocationId,
     result: PromiseResult,
+    early_ms: u64,
 ) -> Result<bool, ReadError> {
     let row = txn.get::<Promises>(promise)?.unwrap_or_default();
     if row.result.is_some() {
@@ -65,7 +73,8 @@ pub(crate) fn complete(
     for sink in &row.listeners {
         notify::respond(txn, by, sink, Some(outcome(result.clone())))?;
     }
-    let row = PromiseRow { result: Some(result), listeners: Vec::new(), completed_at: txn.now().0 };
+    let mut row = PromiseRow { result: Some(result), listeners: Vec::new(), completed_at: txn.now().0, ..row };
+    early_promise::renew(txn, promise, &mut row, early_ms)?;
     txn.put::<Promises>(promise, &row);
     Ok(true)
 }
@@ -79,25 +88,36 @@ pub(crate) fn any(txn: &Txn<'_>, workflow: &ObjectId) -> Result<bool, ReadError>
 /// used.
 pub(crate) fn forget(txn: &mut Txn<'_>, workflow: &ObjectId, most: usize) -> Result<usize, ReadError> {
     let (from, to) = bounds(workflow);
-    let run = InvocationId::workflow(&workflow.service, &workflow.key);
     let mut rows = 0;
     for key in txn.first_keys::<Promises>(&from, &to, most)? {
         if rows >= most {
             break;
         }
         let row = txn.get::<Promises>(&key)?.unwrap_or_default();
-        for sink in &row.listeners {
-            let text = format!("promise `{}` is gone: the result of workflow {workflow} is not kept any more", key.1);
-            let failure = Failure::new(u32::from(NOT_FOUND.0), text);
-            notify::respond(txn, run, sink, Some(Outcome::failure(failure)))?;
-        }
-        rows += 1 + row.listeners.len();
-        txn.delete::<Promises>(&key);
+        let text = format!("promise `{}` is gone: the result of workflow {workflow} is not kept any more", key.1);
+        rows += remove(txn, &key, &row, &text)?;
     }
     Ok(rows)
 }
 
-fn bounds(workflow: &ObjectId) -> (RowKey, RowKey) {
+/// Removes a promise, and fails its waiters with 404 and `text`. Returns the rows used.
+pub(super) fn remove(
+    txn: &mut Txn<'_>,
+    promise: &(ObjectId, String),
+    row: &PromiseRow,
+    text: &str,
+) -> Result<usize, ReadError> {
+    for sink in &row.listeners {
+        let run = InvocationId::workflow(&promise.0.service, &promise.0.key);
+        let failure = Failure::new(u32::from(NOT_FOUND.0), text);
+        notify::respond(txn, run, sink, Some(Outcome::failure(failure)))?;
+    }
+    early_promise::cancel_expiry(txn, promise, row);
+    txn.delete::<Promises>(promise);
+    Ok(1 + row.listeners.len())
+}
+
+pub(super) fn bounds(workflow: &ObjectId) -> (RowKey, RowKey) {
     let mut prefix = KeyWriter::new(Promises::TAG);
     prefix.text(&workflow.service);
     prefix.text(&workflow.key);

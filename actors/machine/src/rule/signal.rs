@@ -7,7 +7,7 @@
 //! | backing off | appended; started if it awaits the signal ([`retries`]) | appended, and the next attempt begins; a turn ends |
 //! | suspended | appended; resumed if it awaits the signal | appended; resumed if it awaits the signal |
 //! | paused | likewise, unless an operator has paused it | appended and resumed; a turn ends |
-//! | queued, scheduled | appended; before level 13, refused with 425 | ends with 409 and leaves no record |
+//! | queued, scheduled | appended; before level 13, refused with 425 | ends with 409, which stays only if a client may retry the request ([`idempotency`]) |
 //! | completed, unknown | dropped | dropped |
 //! | journal nearly full | refused, unless a handler has committed it | refused once the journal is full; a kill still works |
 //!
@@ -29,7 +29,7 @@ use abide_model::view::ReadError;
 use subtle::ConstantTimeEq as _;
 
 use super::complete::{self, EndCause, Record};
-use super::{accept, control, import_source, named_timer, notify, prepared, refusal, retries, start};
+use super::{accept, control, idempotency, import_source, named_timer, notify, prepared, refusal, retries, start};
 use crate::history;
 use crate::txn::Txn;
 
@@ -186,7 +186,7 @@ fn cancel(
     }
     let not_started = matches!(row.status, Some(Status::Scheduled(_) | Status::Queued(_)));
     if not_started || !accept::can_listen(&row) {
-        let record = if not_started { Record::Withdrawn } else { Record::Retained };
+        let record = if not_started { idempotency::record_of_unstarted(txn, &row) } else { Record::Retained };
         complete::complete(txn, id, &row, cancelled(), EndCause::Order, record)?;
         return Ok(Answer::Done);
     }

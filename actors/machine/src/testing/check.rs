@@ -207,6 +207,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
     let mut journals = BTreeMap::new();
     let mut states = BTreeMap::new();
     let mut receipts = BTreeMap::new();
+    let mut promises = BTreeMap::new();
     let mut erasures = BTreeMap::new();
     let mut erased = BTreeMap::new();
     for (key, _) in rows.all::<Expiries>() {
@@ -214,6 +215,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
             Expiry::Completion(id) => expiries.insert(id, key.due.0),
             Expiry::Journal(id) => journals.insert(id, key.due.0),
             Expiry::State(object) => states.insert(object, key.due.0),
+            Expiry::Promise(promise) => promises.insert(*promise, key.due.0),
             Expiry::Receipt(id) => receipts.insert(id, key.due.0),
             Expiry::Entries(_) | Expiry::Permit(..) | Expiry::Waiters(_) => None,
             Expiry::Erasure { number, .. } => erasures.insert(number, key.due.0),
@@ -226,6 +228,8 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
     for ((due, id), _) in rows.all::<Results>() {
         assert_eq!(expiries.insert(id, due.0), None, "the ordered result of {id} has another expiry");
     }
+    let early = rows.all::<Promises>().into_iter().filter(|(_, row)| row.expires_at > 0);
+    assert_eq!(promises, early.map(|(key, row)| (key, row.expires_at)).collect());
     assert!(erasures.into_keys().eq(rows.all::<ActiveErasures>().into_iter().map(|(number, _)| number)));
     assert!(erased.into_iter().eq(rows.all::<ErasedRequests>().into_iter().map(|(id, row)| (id, row.expires_at))));
     assert!(receipts.into_keys().eq(rows.all::<Receipts>().into_iter().map(|(key, _)| key)));

@@ -148,6 +148,7 @@ fn body() -> impl Strategy<Value = Body> {
                 confirms_start: false,
                 ends_unstarted: false,
                 is_idle: false,
+                early_promise_ms: 500,
             })
         },
     );

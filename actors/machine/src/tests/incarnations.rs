@@ -38,6 +38,7 @@ fn append(incarnation: u64) -> Body {
         confirms_start: false,
         ends_unstarted: false,
         is_idle: false,
+        early_promise_ms: 0,
     })
 }
 

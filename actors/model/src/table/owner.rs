@@ -69,6 +69,7 @@ impl RowOwner {
         match expiry {
             Expiry::Completion(id) | Expiry::Journal(id) | Expiry::ErasedRequest(id) => Self::invocation(*id),
             Expiry::State(object) => Self::object(object),
+            Expiry::Promise(key) => Self::object(&key.0),
             Expiry::Entries(range) => Self::object(&range.object),
             Expiry::Permit(limit, _) => Self::Hash(limit.partition_key()),
             Expiry::Receipt(_)

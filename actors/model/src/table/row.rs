@@ -197,6 +197,9 @@ pub struct InvocationRow {
     /// The first [`ObjectRow::life`] in which a signal arrived while `owner` was unknown, or 0. Since level 14.
     #[prost(fixed64, tag = "73")]
     pub signal_life: u64,
+    /// As [`Invoke::digest`]. Since level 17.
+    #[prost(fixed64, tag = "74")]
+    pub digest: u64,
     /// The length of the journal whose results the flow's code had handled when it last stopped to wait, or 0. Code
     /// that a later attempt runs for these results is a replay. Since level 16.
     #[prost(uint32, tag = "46")]
@@ -247,6 +250,7 @@ impl InvocationRow {
             started_at: self.started_at,
             execute_at: self.execute_at,
             input_checksum: self.input_checksum,
+            digest: self.digest,
             trace: self.trace.as_ref().map(|trace| TraceRow::boxed(trace.context)),
             ..CompletionRow::default()
         }
@@ -418,6 +422,9 @@ pub struct CompletionRow {
     /// As [`InvocationRow::input_checksum`].
     #[prost(uint32, tag = "72")]
     pub input_checksum: u32,
+    /// As [`InvocationRow::digest`].
+    #[prost(fixed64, tag = "74")]
+    pub digest: u64,
     /// The failure of a step or an attempt that the invocation did not overcome, unless `outcome` repeats it. Since
     /// level 16.
     #[prost(message, optional, boxed, tag = "21")]
@@ -443,6 +450,12 @@ pub struct PromiseRow {
     /// Log time of completion.
     #[prost(uint64, tag = "5")]
     pub completed_at: u64,
+    /// The time of its entry in [`super::Expiries`], or 0 if it expires with a run's result. Since level 17.
+    #[prost(uint64, tag = "6")]
+    pub expires_at: u64,
+    /// The [`crate::command::Append::early_promise_ms`] that gave `expires_at`.
+    #[prost(uint64, tag = "7")]
+    pub retention_ms: u64,
 }
 
 /// The last failed attempts of an invocation, oldest first; at most [`crate::limits::FAILURES_KEPT`].

@@ -220,6 +220,8 @@ fn golden_promises_and_expiries() {
     assert_eq!(key(Expiry::Completion(id(7))).as_ref(), [&due[..], &[1], &invocation].concat());
     assert_eq!(key(Expiry::Journal(id(7))).as_ref(), [&due[..], &[2], &invocation].concat());
     assert_eq!(key(Expiry::State(object("A", "k"))).as_ref(), [&due[..], &[3, b'A', 0, 0, b'k', 0, 0]].concat());
+    let promise = Expiry::Promise(Box::new((object("A", "k"), "p".into())));
+    assert_eq!(key(promise).as_ref(), [&due[..], &[17, b'A', 0, 0, b'k', 0, 0, b'p', 0, 0]].concat());
     assert_eq!(key(Expiry::Receipt(id(7))).as_ref(), [&due[..], &[4], &invocation].concat());
     for what in
         [Expiry::Completion(id(7)), Expiry::Journal(id(7)), Expiry::State(object("A", "k")), Expiry::Receipt(id(7))]
@@ -232,10 +234,10 @@ fn golden_promises_and_expiries() {
     assert!(Expiries::decode_key(&unknown).is_err());
 
     let value = PromiseResult::Value(Value { content: Bytes::from_static(b"5") });
-    let completed = PromiseRow { result: Some(value), listeners: vec![], completed_at: 9 };
+    let completed = PromiseRow { result: Some(value), completed_at: 9, ..PromiseRow::default() };
     assert_eq!(Promises::encode_value(&completed).as_ref(), [1, 0x12, 3, 0x0a, 1, b'5', 40, 9]);
     let failure = PromiseResult::Failure(Failure::new(409, "x"));
-    let failed = PromiseRow { result: Some(failure), listeners: vec![], completed_at: 9 };
+    let failed = PromiseRow { result: Some(failure), completed_at: 9, ..PromiseRow::default() };
     assert_eq!(Promises::encode_value(&failed).as_ref(), [1, 0x1a, 6, 8, 0x99, 3, 0x12, 1, b'x', 40, 9]);
     let sink = Sink { caller: Bytes::from_static(&[7]), completion: 2, code: 0x8009, incarnation: 3 };
     let open = PromiseRow { listeners: vec![sink], ..PromiseRow::default() };

@@ -9,7 +9,7 @@ use abide_model::hold::CodeSite;
 use abide_model::id::PartitionKey;
 use abide_model::transaction::{self, SERVICE};
 
-use super::{Engine, Prepared, authorize};
+use super::{Engine, Prepared, authorize, digest};
 use crate::clock;
 use crate::random;
 use crate::request::EngineError;
@@ -28,8 +28,11 @@ impl Engine {
             return Err(refusal.into());
         }
         let plan = TransactionPlan::new(&self.0.registry, parts).map_err(Refusal::Invalid)?;
-        let (id, invoke) =
+        let (id, mut invoke) =
             plan.admit(request, self.0.retention, self.clock(), random::u128).map_err(Refusal::Invalid)?;
+        if invoke.idempotency_key.as_deref().is_some_and(|key| !self.is_key_of_world(key)) {
+            invoke.digest = digest::of_native(&invoke, self.0.build).0;
+        }
         RequestStage::Received { is_send: invoke.one_way }.log(id, invoke.target.as_ref());
         let mut charges = Vec::new();
         for part in plan.parts() {

@@ -137,7 +137,7 @@ impl Shared {
     pub(super) fn next_key(&self) -> String {
         let mut inner = self.inner();
         inner.keys += 1;
-        format!("world-{}", inner.keys)
+        format!("{}{}", crate::engine::WORLD_KEY_PREFIX, inner.keys)
     }
 
     pub(super) fn set_root(&self, waker: &Waker) {

@@ -48,6 +48,7 @@ mod random_operations;
 mod read_back;
 mod readme;
 mod retry_after;
+mod reused_keys;
 mod rolling;
 mod sagas;
 mod schedules;

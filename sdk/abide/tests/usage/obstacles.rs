@@ -23,6 +23,12 @@ impl Attic {
         self.text.len()
     }
 
+    async fn add_to_neighbour(&self, cx: &mut Flow, bytes: usize) -> Result<usize, Terminal> {
+        let add = |key| cx.object::<Self>("neighbour").add(bytes).idempotency_key(key);
+        add("waiting").send_after(SECOND * 60);
+        Ok(add("done").await?)
+    }
+
     /// Returns the stored bytes and the number of refusals.
     async fn stow(&mut self, cx: &mut Flow, boxes: Vec<usize>) -> Result<(usize, u32), Terminal> {
         for bytes in boxes {
@@ -242,16 +248,16 @@ fn held_handler_answers_only_the_retry_of_a_completed_call() {
         assert_eq!(attic.add(3).idempotency_key("done").await.unwrap(), 3);
         assert_fails(attic.add(3).idempotency_key("new").await, "repairs");
         let outside = trio.client(0).await.acting_as("ada", &[]).unwrap().object::<Attic>("a");
+        assert_fails(outside.add(4).idempotency_key("done").await, "another argument");
         assert_eq!(outside.add(3).idempotency_key("done").await.unwrap(), 3);
     });
 }
 
 #[abide::test(bind(Attic))]
-async fn idempotency_key_with_another_argument_warns_and_keeps_the_first_result(world: World) {
+async fn idempotency_key_of_a_handler_with_another_argument_warns_and_keeps_the_first_result(world: World) {
     let attic = world.client().object::<Attic>("a");
     for (bytes, expected) in [(1, 0), (1, 0), (2, 2)] {
-        assert_eq!(attic.add(bytes).idempotency_key("done").await.unwrap(), 1);
-        attic.add(bytes).idempotency_key("waiting").send_after(SECOND * 60).await.unwrap();
+        assert_eq!(attic.add_to_neighbour(bytes).await.unwrap(), 1);
         assert_eq!(warnings(&world).len(), expected);
     }
 }

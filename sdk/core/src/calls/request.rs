@@ -65,6 +65,8 @@ impl<C: Caller, T, E> Request<C, T, E> {
     }
 
     /// Deduplicates requests with this key for as long as the result is retained.
+    ///
+    /// A client that repeats the key with another argument is rejected with 422.
     pub fn idempotency_key(mut self, key: impl Into<String>) -> Self {
         self.idempotency_key = Some(key.into());
         self

@@ -30,7 +30,7 @@ pub(super) fn get(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: RawMes
     let mut row = txn.get::<Promises>(&key)?.unwrap_or_default();
     if row.result.is_none() {
         let sink = Sink::new(attempt.id, attempt.row.incarnation, completion, Code::GET_PROMISE_DONE);
-        if !promise::wait(txn, &key, &mut row, sink)? {
+        if !promise::wait(txn, &key, &mut row, sink, attempt.early_promise_ms)? {
             let text = format!("{} invocations wait for promise `{}`, no more can", row.listeners.len(), key.1);
             return Ok(Err(Violation::new(text)));
         }
@@ -69,7 +69,7 @@ pub(super) fn complete(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: R
         return Ok(Err(Violation::new(format!("the value of promise `{}` is longer than allowed", key.1))));
     }
     attempt.append(txn, raw);
-    let result = if promise::complete(txn, &key, attempt.id, result)? {
+    let result = if promise::complete(txn, &key, attempt.id, result, attempt.early_promise_ms)? {
         NotificationResult::Void(Void {})
     } else {
         NotificationResult::Failure(Failure::new(ALREADY_COMPLETED, "promise was already completed"))

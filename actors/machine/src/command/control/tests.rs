@@ -37,8 +37,7 @@ fn kill_ends_everything() {
             let (expected, status) = match place {
                 "completed" => (vec![answered(5, Answer::AlreadyCompleted)], "completed"),
                 "unknown" => (vec![answered(5, Answer::NotFound)], "unknown"),
-                "scheduled" => (vec![end, abort(id(1), None), answered(5, Answer::Done)], "unknown"),
-                "pending" | "first" => (vec![end, abort(id(1), Some("k")), answered(5, Answer::Done)], "unknown"),
+                "scheduled" => (vec![kept, end, abort(id(1), None), answered(5, Answer::Done)], "completed"),
                 _ => (vec![kept, end, abort(id(1), Some("k")), answered(5, Answer::Done)], "completed"),
             };
             assert_eq!((effects, world.status(id(1))), (expected, status), "{form:?} {place}");

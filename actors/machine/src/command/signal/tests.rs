@@ -140,14 +140,10 @@ fn cancel_signals_flows_and_ends_others() {
                 (_, "completed") => assert_eq!(effects, [answered(5, Answer::AlreadyCompleted)]),
                 (_, "unknown") => assert_eq!(effects, [answered(5, Answer::NotFound)]),
                 (_, "scheduled") => {
-                    assert_eq!(effects, [end, abort(id(1), None), answered(5, Answer::Done)]);
-                    assert_eq!(world.status(id(1)), "unknown");
+                    assert_eq!(effects[1..], [end, abort(id(1), None), answered(5, Answer::Done)]);
+                    assert_eq!(world.status(id(1)), "completed");
                 }
-                (_, "pending" | "first") => {
-                    assert_eq!(effects, [end, abort(id(1), Some("k")), answered(5, Answer::Done)]);
-                    assert_eq!(world.status(id(1)), "unknown");
-                }
-                (Form::Turn, _) => {
+                (_, "pending" | "first") | (Form::Turn, _) => {
                     assert_eq!(effects[1..], [end, abort(id(1), Some("k")), answered(5, Answer::Done)]);
                     assert_eq!(world.status(id(1)), "completed");
                     assert!(world.object().is_idle());

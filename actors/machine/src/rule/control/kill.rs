@@ -12,7 +12,7 @@ use abide_model::wording::KILLED_MESSAGE;
 use super::has_started;
 use crate::history;
 use crate::rule::complete::{self, EndCause, Record};
-use crate::rule::{accept, import_source, prepared, route};
+use crate::rule::{accept, idempotency, import_source, prepared, route};
 use crate::txn::Txn;
 
 /// The failure code of a killed invocation.
@@ -33,7 +33,7 @@ pub(super) fn kill(txn: &mut Txn<'_>, id: InvocationId, row: InvocationRow) -> R
         route::send(txn, OutboxBody::Control(Control { creator, ..Control::new(child, Verb::Kill) }))?;
     }
     let outcome = Outcome::failure(Failure::new(KILLED, KILLED_MESSAGE));
-    let record = if has_started(&row) { Record::Retained } else { Record::Withdrawn };
+    let record = if has_started(&row) { Record::Retained } else { idempotency::record_of_unstarted(txn, &row) };
     complete::complete(txn, id, &row, outcome, EndCause::Order, record)?;
     Ok(Answer::Done)
 }

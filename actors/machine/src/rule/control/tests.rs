@@ -94,7 +94,9 @@ fn expected(form: Form, state: &'static str, verb: Verb) -> Cell {
         (_, Verb::Restart) => refused(if waits { early() } else { wrong_state() }),
         ("scheduled", Verb::Reschedule) => cell(ExpectedAnswer::Done, "scheduled", &["timer"]),
         (_, Verb::Reschedule) => refused(wrong_state()),
-        (_, Verb::Cancel | Verb::Kill) if waits => cell(ExpectedAnswer::Done, "unknown", &["abort", "completed"]),
+        (_, Verb::Cancel | Verb::Kill) if waits => {
+            cell(ExpectedAnswer::Done, "completed", &["abort", "completed", "timer"])
+        }
         (_, Verb::Pause) if waits => refused(wrong_state()),
         (_, Verb::Resume) if waits => refused(early()),
         (_, Verb::Cancel) if !flow => cell(ExpectedAnswer::Done, "completed", &["abort", "completed", "timer"]),

@@ -25,7 +25,7 @@ use prost::Message as _;
 
 use super::{remains, results, spread, tenants};
 use crate::history;
-use crate::rule::{self, accept, dead_letter, expiry, removal, start};
+use crate::rule::{self, accept, dead_letter, early_promise, expiry, removal, start};
 use crate::txn::Txn;
 
 /// The work of one chunk, in rows read.
@@ -221,6 +221,9 @@ impl Chunk {
             // Only handlers of the same key wait for a promise, and those are gone.
             ErasurePhase::Promises => {
                 for key in self.scan::<Promises>(txn, keys.bounds::<Promises>(), |_| Some(0))? {
+                    // The entry of an expiry holds the erased key too.
+                    let row = txn.get::<Promises>(&key)?.unwrap_or_default();
+                    early_promise::cancel_expiry(txn, &key, &row);
                     txn.delete::<Promises>(&key);
                 }
                 ErasurePhase::Objects

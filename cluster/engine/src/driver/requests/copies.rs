@@ -24,6 +24,7 @@ use abide_model::command::{Body, Command, Form, Invoke, Target};
 use abide_model::effect::Work;
 use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, Millis, PartitionId};
+use abide_model::idempotency::RequestDigest;
 use abide_model::protocol::caller;
 use abide_model::table::{Completions, InvocationRow, Invocations, Journals};
 use abide_model::view::{RawView, ReadError, View as _};
@@ -105,7 +106,7 @@ impl Requests {
             (RecentRequest::NotDone, _) => return self.propose_call(partition, invoke, responder, replicas),
             (_, Some(start_over)) => drop(start_over.send(applied)),
             (_, None) if may_attach => return self.attach(partition, id, responder, replicas),
-            // The machine refuses the second caller of a workflow's run, and a reordered transaction.
+            // The machine refuses the second caller of a workflow's run, a reordered transaction and a reused key.
             (_, None) if is_known => return self.propose_call(partition, invoke, responder, replicas),
             (_, None) => drop(responder.send(Err(Refusal::OutcomeUnknown))),
         }
@@ -186,14 +187,26 @@ fn is_same_caller(
     invoke: &Invoke,
     replicas: &Replicas,
 ) -> Result<bool, Fatal> {
-    let Some(variant) = CallVariant::of(invoke) else { return Ok(true) };
+    if CallVariant::of(invoke).is_none() {
+        return Ok(true);
+    }
     let view = replicas.view(partition);
-    let known = match check_read(partition, view.get::<Invocations>(&id))? {
-        Some(row) => CallVariant::new(row.target.as_ref(), row.idempotency_key.as_deref()),
-        None => check_read(partition, view.get::<Completions>(&id))?
-            .and_then(|row| CallVariant::new(row.target.as_ref(), row.idempotency_key.as_deref())),
+    let (target, key, digest) = match check_read(partition, view.get::<Invocations>(&id))? {
+        Some(row) => (row.target, row.idempotency_key, row.digest),
+        None => match check_read(partition, view.get::<Completions>(&id))? {
+            Some(row) => (row.target, row.idempotency_key, row.digest),
+            None => return Ok(false),
+        },
     };
-    Ok(known == Some(variant))
+    // Digests that differ may still describe one argument.
+    let known = CallVariant::new(target.as_ref(), key.as_deref());
+    let variant = CallVariant::new(invoke.target.as_ref(), invoke.idempotency_key.as_deref());
+    Ok(!reuses_key(invoke, digest) && (variant.is_none() || known == variant))
+}
+
+/// Returns whether the machine refuses `invoke`, because the request with the digest `first` had another argument.
+fn reuses_key(invoke: &Invoke, first: u64) -> bool {
+    RequestDigest(invoke.digest).conflicts_with(RequestDigest(first))
 }
 
 /// Returns whether `active` is another request that may end without running, so that `send` must reach the machine.
@@ -226,9 +239,10 @@ fn known_start(
 ) -> Result<Option<u64>, Fatal> {
     let view = replicas.view(partition);
     let at = match check_read(partition, view.get::<Invocations>(&id))? {
+        Some(row) if reuses_key(invoke, row.digest) => None,
         Some(row) => (!check_read(partition, needs_standby(view, id, &row, invoke))?).then_some(row.execute_at),
         None => check_read(partition, view.get::<Completions>(&id))?
-            .filter(|row| !row.was_obstructed)
+            .filter(|row| !row.was_obstructed && !reuses_key(invoke, row.digest))
             .filter(|row| !row.outcome.as_ref().is_some_and(|outcome| outcome.refused_another_caller(&invoke.headers)))
             .map(|row| row.execute_at),
     };

@@ -44,6 +44,8 @@ pub(super) enum CallVariant {
     RunCaller(String),
     /// The order of a transaction's results.
     Positions(Vec<u32>),
+    /// The digest of a client's request, and the order of its results if it is a transaction.
+    Digest(u64, Option<Vec<u32>>),
 }
 
 impl CallVariant {
@@ -55,6 +57,9 @@ impl CallVariant {
     }
 
     pub(super) fn of(invoke: &Invoke) -> Option<Self> {
+        if invoke.digest != 0 {
+            return Some(Self::Digest(invoke.digest, invoke.target.as_ref()?.positions()));
+        }
         Self::new(invoke.target.as_ref(), invoke.idempotency_key.as_deref())
     }
 

@@ -6,6 +6,7 @@
 //! | the caller's own, refused at its start | 403 | 403 |
 //! | another caller's, which has begun | 403 | "previously accepted" |
 //! | another caller's, which may still be refused | 403 | 409, unless that is an allowed send with the same input |
+//! | the caller's own, with another argument | 422 | 422 |
 //! | erased | 410 | 410 |
 
 use abide_host::{Completion, Refusal};
@@ -14,6 +15,7 @@ use abide_model::command::{Invoke, Outcome, OutcomeKind, Target};
 use abide_model::erasure::erased;
 use abide_model::error::CONFLICT;
 use abide_model::id::{InvocationId, Millis};
+use abide_model::idempotency::RequestDigest;
 use abide_model::protocol::{Failure, Input, caller};
 use abide_model::table::{Completions, ErasedRequests, Invocations, Journals};
 use bytes::Bytes;
@@ -25,6 +27,7 @@ use crate::request::{Accepted, Pending};
 struct EarlierRequest {
     is_own: bool,
     is_send: bool,
+    digest: RequestDigest,
     execute_at: Option<Millis>,
     stage: RequestStage,
 }
@@ -56,13 +59,20 @@ pub(super) struct GuardedRequest {
     pub(super) requester: Requester,
     /// Whether other requests can have the same id.
     pub(super) shares_id: bool,
+    digest: RequestDigest,
 }
 
 impl GuardedRequest {
     pub(super) fn of(invoke: &Invoke) -> Result<Self, Refusal> {
         let (id, target) = invoke.id().zip(invoke.target.clone()).ok_or(Refusal::NotFound)?;
         let shares_id = invoke.idempotency_key.is_some() || target.run_object().is_some();
-        Ok(Self { id, target, requester: Requester::of(&invoke.headers), shares_id })
+        Ok(Self {
+            id,
+            target,
+            requester: Requester::of(&invoke.headers),
+            shares_id,
+            digest: RequestDigest(invoke.digest),
+        })
     }
 }
 
@@ -109,7 +119,12 @@ impl Authorizer {
             }
             RequestStage::Waiting(first) if caller::is_outside(&first.headers) => {
                 // A retry with a rotated token has the same input. Only a send keeps it in a dead letter if refused.
-                if !earlier.is_send || first.value.unwrap_or_default().content != input {
+                let is_same = if earlier.digest.is_comparable_to(request.digest) {
+                    !earlier.digest.conflicts_with(request.digest)
+                } else {
+                    first.value.unwrap_or_default().content == input
+                };
+                if !earlier.is_send || !is_same {
                     return Err(id_held());
                 }
                 let first = Requester::of(&first.headers);
@@ -123,17 +138,26 @@ impl Authorizer {
     /// Answers a call of held code with the result of an earlier copy, or else with the `refusal` of the hold.
     #[cold]
     pub(in crate::engine) fn call_held(&self, id: InvocationId, invoke: Invoke, refusal: Refusal) -> Pending {
-        let Invoke { target, headers, .. } = invoke;
+        let Invoke { target, headers, digest, .. } = invoke;
         let authorizer = self.clone();
         Pending::from_future(async move {
-            let stored = authorizer.router.route_output(authorizer.router.partition(id), id).await;
+            let partition = authorizer.router.partition(id);
+            let stored = authorizer.router.route_output(partition, id).await;
             let may_receive = |stored: &Completion| {
                 let is_own = stored.outcome.owner.as_ref().is_none_or(|owner| {
                     owner.is_sender_of(&headers) || (owner.is_trusted && !caller::is_outside(&headers))
                 });
                 is_own && target.as_ref().is_some_and(|target| authorizer.check_code(target).is_ok())
             };
-            stored.ok().flatten().filter(may_receive).ok_or(refusal)
+            let Some(completion) = stored.ok().flatten().filter(may_receive) else { return Err(refusal) };
+            // This call does not reach the machine, which compares the arguments of all others.
+            match authorizer.reader.leader_row::<Completions>(partition, &id).await {
+                Ok(Some(row)) if RequestDigest(row.digest).conflicts_with(RequestDigest(digest)) => {
+                    Err(Refusal::Invalid(Failure::reused_key()))
+                }
+                Ok(Some(_)) => Ok(completion),
+                Ok(None) | Err(_) => Err(refusal),
+            }
         })
     }
 
@@ -154,7 +178,8 @@ impl Authorizer {
         Ok(withheld(request.id))
     }
 
-    /// Returns the caller's earlier request with this id, unless that was refused. Fails with 410 if it was erased.
+    /// Returns the caller's earlier request with this id, unless that was refused. Fails with 410 if it was erased,
+    /// and with 422 if it had another argument.
     async fn own_request(&self, request: &GuardedRequest) -> Result<Option<EarlierRequest>, Refusal> {
         let earlier = self.earlier_request(request).await.map_err(Refusal::after_write)?;
         // An erased id names no caller. A stranger can derive that of a workflow, and must not learn that it existed.
@@ -165,7 +190,10 @@ impl Authorizer {
                 return Err(Refusal::Invalid(erased()));
             }
         }
-        Ok(earlier.filter(|earlier| earlier.is_own && earlier.stage.denial().is_none()))
+        match earlier.filter(|earlier| earlier.is_own && earlier.stage.denial().is_none()) {
+            Some(own) if own.digest.conflicts_with(request.digest) => Err(Refusal::Invalid(Failure::reused_key())),
+            own => Ok(own),
+        }
     }
 
     /// Reads the tables in the order in which an invocation passes them, so that it cannot slip between two reads.
@@ -180,7 +208,14 @@ impl Authorizer {
             let is_own = ResultOwner::of(&input.headers).is_some_and(|sender| sender.is_sender_of(headers));
             let has_begun = row.owner.is_some_and(|owner| !owner.has_no_effects);
             let stage = if has_begun { RequestStage::Begun } else { RequestStage::Waiting(input) };
-            return Ok(Some(EarlierRequest { is_own, is_send: row.one_way, execute_at: time(row.execute_at), stage }));
+            let digest = RequestDigest(row.digest);
+            return Ok(Some(EarlierRequest {
+                is_own,
+                is_send: row.one_way,
+                digest,
+                execute_at: time(row.execute_at),
+                stage,
+            }));
         }
         let Some(row) = self.reader.leader_row::<Completions>(partition, id).await? else { return Ok(None) };
         let outcome = row.outcome.unwrap_or_default();
@@ -189,7 +224,8 @@ impl Authorizer {
             None => caller::name(headers) == Some(row.caller.as_str()),
         };
         let stage = if row.was_obstructed { RequestStage::Obstructed } else { RequestStage::Ended(outcome) };
-        Ok(Some(EarlierRequest { is_own, is_send: row.one_way, execute_at: time(row.execute_at), stage }))
+        let digest = RequestDigest(row.digest);
+        Ok(Some(EarlierRequest { is_own, is_send: row.one_way, digest, execute_at: time(row.execute_at), stage }))
     }
 }
 

@@ -77,6 +77,21 @@ async fn malformed_or_oversized_batch_runs_no_item() {
 }
 
 #[tokio::test]
+async fn idempotency_key_with_another_argument_is_refused_on_every_route() {
+    let ingress = TestIngress::open(settings());
+    let headers = [JSON, ("idempotency-key", "k")];
+    let first = request(ingress.addr, "POST /Counter/a/add", &headers, "1").await;
+    assert_eq!(request(ingress.addr, "POST /Counter/a/add", &headers, " 1.0\n").await.body, first.body);
+    for route in ["POST /Counter/a/add", "POST /Counter/a/add/send"] {
+        let refused = request(ingress.addr, route, &headers, "2").await;
+        assert_eq!((refused.status, &refused.json()["abide_code"]), (422, &json!("AB0436")), "{route}");
+        assert_eq!(refused.header("x-restate-error-source"), Some("ingress"));
+    }
+    let item = |input| with(with(add("a"), "idempotencyKey", "k"), "input", input);
+    assert_eq!(ingress.batch(CALL, &[item(2), item(1)]).await, json!(["AB0436", 1]));
+}
+
+#[tokio::test]
 async fn idempotency_key_holds_within_its_scope_and_retention() {
     let ingress = TestIngress::open(settings());
     let once = || with(add("a"), "idempotencyKey", "once");

@@ -97,11 +97,11 @@ async fn waiting_send_of_a_former_owner_swallows_no_request(world: World) {
     open_for_ada(&world).await.invite("bob".into()).await.unwrap();
     note("ada", "same").send_after(MINUTE).await.unwrap();
     note("bob", "same").send().await.unwrap();
-    assert_eq!(note("bob", "other").send().await.unwrap_err().code(), 409);
+    assert_eq!(note("bob", "other").send().await.unwrap_err().code(), 422);
 
     assign(&world, "bob").await;
     assert_eq!(note("bob", "same").send().await.unwrap_err().code(), 409);
-    let (retried, joined) = tokio::join!(note("ada", "same"), note("bob", "other"));
+    let (retried, joined) = tokio::join!(note("ada", "same"), note("bob", "same"));
     assert_refused(retried);
     assert!(matches!(joined, Err(CallError::Rejected { code: 409, .. })), "{joined:?}");
     assert_refused(note("ada", "same").send().await);
@@ -113,9 +113,9 @@ async fn trusted_send_that_joins_a_waiting_request_runs_only_if_that_is_refused(
     let ada = open_for_ada(&world).await;
     let trusted = world.client().object::<Ticket>("1");
     for (owner, notes) in [("ada", 2), ("bob", 3)] {
-        ada.note("outside".into()).idempotency_key(owner).send_after(MINUTE).await.unwrap();
+        ada.note("same".into()).idempotency_key(owner).send_after(MINUTE).await.unwrap();
         ada.hand_over("ada".into()).idempotency_key(owner).send_after(MINUTE).await.unwrap();
-        trusted.note("trusted".into()).idempotency_key(owner).send().await.unwrap();
+        trusted.note("same".into()).idempotency_key(owner).send().await.unwrap();
         trusted.hand_over("ada".into()).idempotency_key(owner).send().await.unwrap();
         assign(&world, owner).await;
         world.advance(MINUTE * 2).await;
@@ -178,10 +178,10 @@ async fn trusted_shared_flow_from_a_free_key_keeps_the_first_life_that_it_loads(
 #[abide::test(bind(Ticket))]
 async fn trusted_call_that_joins_a_refused_request_runs(world: World) {
     let ada = open_for_ada(&world).await;
-    ada.note("outside".into()).idempotency_key("k").send_after(MINUTE).await.unwrap();
+    ada.note("same".into()).idempotency_key("k").send_after(MINUTE).await.unwrap();
     assign(&world, "bob").await;
     let trusted = world.client().object::<Ticket>("1");
-    assert_eq!(trusted.note("trusted".into()).idempotency_key("k").await.unwrap(), 2);
+    assert_eq!(trusted.note("same".into()).idempotency_key("k").await.unwrap(), 2);
 }
 
 #[abide::test(bind(Ticket))]
@@ -226,11 +226,11 @@ async fn signal_before_the_first_append_stays_with_its_owner(world: World) {
 #[abide::test(bind(Ticket))]
 async fn trusted_batch_and_attach_that_join_refused_requests_get_their_own_results(world: World) {
     let ada = open_for_ada(&world).await;
-    ada.note("outside".into()).idempotency_key("call").send_after(MINUTE).await.unwrap();
-    ada.note("outside".into()).idempotency_key("send").send_after(MINUTE * 5).await.unwrap();
+    ada.note("same".into()).idempotency_key("call").send_after(MINUTE).await.unwrap();
+    ada.note("same".into()).idempotency_key("send").send_after(MINUTE * 5).await.unwrap();
     assign(&world, "bob").await;
     let trusted = world.client();
-    let note = |key| trusted.object::<Ticket>("1").note("trusted".into()).idempotency_key(key);
+    let note = |key| trusted.object::<Ticket>("1").note("same".into()).idempotency_key(key);
     let called = trusted.batch(vec![note("call"), note("next")]).await;
     let sent = note("send").send().await.unwrap().id;
     let attached = trusted.invocation(sent).attach::<u64>().await;

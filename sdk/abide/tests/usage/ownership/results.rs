@@ -119,10 +119,10 @@ async fn result_of_handler_that_read_its_caller_is_private(world: World) {
 }
 
 #[abide::test(bind(Diary))]
-async fn result_of_handler_that_ignores_its_caller_is_shared(world: World) {
-    for token in ["backend-1", "backend-2"] {
-        assert_eq!(diary(&world, token).count().idempotency_key("k").await.unwrap(), 1);
-    }
+async fn result_of_handler_that_ignores_its_caller_is_private_too(world: World) {
+    assert_eq!(diary(&world, "backend-1").count().idempotency_key("k").await.unwrap(), 1);
+    assert_withheld(diary(&world, "backend-2").count().idempotency_key("k").await);
+    assert_eq!(world.state::<Diary>("ada").entries, 1);
 }
 
 #[abide::test(bind(Diary))]
@@ -153,8 +153,8 @@ async fn results_of_a_service_stay_with_their_caller(world: World) {
     for _ in 0..2 {
         assert_eq!(cy.now("secret".into()).idempotency_key("k").await.unwrap(), "secret");
         assert_eq!(cy.later("secret".into()).idempotency_key("k").await.unwrap(), "secret");
-        assert_withheld(di.now("x".into()).idempotency_key("k").await);
-        assert_withheld(di.later("x".into()).idempotency_key("k").await);
+        assert_withheld(di.now("secret".into()).idempotency_key("k").await);
+        assert_withheld(di.later("secret".into()).idempotency_key("k").await);
     }
 }
 
@@ -175,7 +175,7 @@ async fn next_owner_of_a_key_gets_no_result_of_the_earlier_one(world: World) {
     ticket(&world, "ada").open().await.unwrap();
     let id = ticket(&world, "ada").note("x".into()).idempotency_key("k").send().await.unwrap().id;
     assign(&world, "bob").await;
-    assert_withheld(ticket(&world, "bob").note("y".into()).idempotency_key("k").await);
+    assert_withheld(ticket(&world, "bob").note("x".into()).idempotency_key("k").await);
     assert_fails(world.client_as("bob", &[]).invocation(id).output::<u64>().await, FOREIGN);
 }
 
