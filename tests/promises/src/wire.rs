@@ -55,6 +55,8 @@ impl WireRequests {
 
 pub(crate) fn encode(round: u64, id: usize, operation: &ClientOperation) -> OutgoingRequest {
     let KeyedAction { key, action } = operation.parts[0];
+    // All fetches of one export share its idempotency key, so they need one argument. They leave no mark with their id.
+    let id = if matches!(action, BinderAction::Fetch(_)) { 0 } else { id };
     let mut request = plain_request(app::key_name(round, key), handler(action), BinderInput { round, id, action });
     if operation.is_transaction() {
         let encode_part = |&KeyedAction { key, action }: &KeyedAction| {

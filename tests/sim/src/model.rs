@@ -42,6 +42,7 @@ use abide_model::command::{
 };
 use abide_model::handover::LeaseRow;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, ScheduleId};
+use abide_model::idempotency::RequestDigest;
 use abide_model::permit::{LimitId, PermitClaim};
 use abide_model::protocol::{Code, Failure, Input, Notification, NotificationId, NotificationResult, Value, Void};
 use abide_model::table::{ExpiryKey, FailuresRow, LetterRow};
@@ -136,6 +137,7 @@ pub(crate) struct ModelOptions {
     schedule: String,
     repeats: Bytes,
     idempotency: Option<String>,
+    digest: RequestDigest,
     by: Bytes,
     /// The time that a delayed invocation was accepted for; otherwise 0.
     execute_at: u64,
@@ -151,6 +153,7 @@ impl ModelOptions {
             schedule: invoke.schedule.clone(),
             repeats: invoke.restarted_from.clone(),
             idempotency: invoke.idempotency_key.clone(),
+            digest: RequestDigest(invoke.digest),
             by: invoke.invoked_by.clone(),
             execute_at: 0,
         }
@@ -348,6 +351,9 @@ impl PartitionModel {
         if invoke.target.as_ref().is_some_and(|target| self.repeats_erased(id, target)) {
             return true;
         }
+        if self.reuses_key(id, invoke) {
+            return true;
+        }
         if invoke.one_way {
             self.join_send(id, invoke);
         }
@@ -363,6 +369,13 @@ impl PartitionModel {
             self.respond(id, sink, Some(outcome));
         }
         true
+    }
+
+    /// Returns whether a client repeats a key with another argument. A send replaces an obstructed call instead.
+    fn reuses_key(&self, id: InvocationId, invoke: &Invoke) -> bool {
+        let kept = self.kept.get(&id).filter(|kept| !(kept.was_obstructed && invoke.one_way));
+        let first = self.invocations.get(&id).map(|inv| &inv.terms).or(kept.map(|kept| &kept.terms));
+        first.is_some_and(|first| first.digest.conflicts_with(RequestDigest(invoke.digest)))
     }
 
     fn accept(&mut self, invoke: &Invoke) {
@@ -531,6 +544,12 @@ impl PartitionModel {
 }
 
 impl InvocationModel {
+    /// Returns whether a client may send its request again under the same id.
+    fn may_be_retried(&self) -> bool {
+        let is_of_client = self.terms.by.is_empty() && self.terms.schedule.is_empty();
+        is_of_client && (self.terms.idempotency.is_some() || is_run(&self.target))
+    }
+
     fn input(&self) -> Bytes {
         let input = self.journal.first().and_then(|(_, input)| Input::decode(input.clone()).ok());
         input.and_then(|input| input.value).unwrap_or_default().content

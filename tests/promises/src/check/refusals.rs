@@ -54,7 +54,11 @@ fn has_cause(evidence: &ClientEvidence, id: usize, trip: &RoundTrip) -> bool {
         ClientReply::Refused { code: 409, .. } => {
             operation.is_transaction() || evidence.has_rival(id, |_| true) || is_contested()
         }
-        ClientReply::Refused { code: 422, .. } => operation.must_fail(),
+        ClientReply::Refused { code: 422, .. } => {
+            // The argument of an operation holds its id, so no other operation repeats it.
+            operation.must_fail()
+                || evidence.copies(id).any(|copy| copy != id && evidence.history[copy].start() < trip.end)
+        }
         ClientReply::Refused { .. } => false,
         ClientReply::Withheld => {
             operation.mode == RequestMode::Call

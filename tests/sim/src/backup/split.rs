@@ -167,6 +167,7 @@ impl DividedPartition {
         self.each::<table::Expiries>(|key, _| match &key.what {
             Expiry::Completion(id) | Expiry::Journal(id) => self.has::<table::Completions>(id),
             Expiry::State(object) => owns_object(object),
+            Expiry::Promise(key) => self.has::<table::Promises>(key),
             Expiry::Entries(range) => owns_object(&range.object),
             Expiry::Permit(limit, _) => owns_limit(limit),
             _ => true,

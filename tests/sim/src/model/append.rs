@@ -118,7 +118,11 @@ impl PartitionModel {
             if matches!(raw.code, Code::SET_STATE | Code::CLEAR_STATE | Code::CLEAR_ALL_STATE | Code::WRITE_ENTRIES) {
                 changed = object.as_ref();
             }
-            self.entry(id, object.as_ref(), &raw, message.callee.map(|callee| *callee))?;
+            if matches!(raw.code, Code::GET_PROMISE | Code::PEEK_PROMISE | Code::COMPLETE_PROMISE) {
+                self.promise(id, &raw, append.early_promise_ms)?;
+            } else {
+                self.entry(id, object.as_ref(), &raw, message.callee.map(|callee| *callee))?;
+            }
         }
         self.published(changed, ttl);
         Ok(())
@@ -131,9 +135,6 @@ impl PartitionModel {
         raw: &RawMessage,
         callee: Option<Invoke>,
     ) -> Check {
-        if matches!(raw.code, Code::GET_PROMISE | Code::PEEK_PROMISE | Code::COMPLETE_PROMISE) {
-            return self.promise(id, raw);
-        }
         if let (Code::WRITE_ENTRIES, Some(object)) = (raw.code, object) {
             self.change_entries(object, &decode::<WriteEntries>(raw)?.changes);
         }

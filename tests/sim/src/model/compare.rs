@@ -53,8 +53,13 @@ pub(crate) fn compare(view: &dyn RawView, part: &PartitionModel) -> Check {
         .promises
         .iter()
         .map(|(key, it)| {
-            let row =
-                PromiseRow { result: it.result.clone(), listeners: it.waiting.clone(), completed_at: it.completed_at };
+            let row = PromiseRow {
+                result: it.result.clone(),
+                listeners: it.waiting.clone(),
+                completed_at: it.completed_at,
+                expires_at: it.expires_at,
+                retention_ms: it.retention_ms,
+            };
             (key.clone(), row)
         })
         .collect();
@@ -214,6 +219,7 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         signal_life: 0,
         handled_len: 0,
         input_checksum: 0,
+        digest: inv.terms.digest.0,
     }
 }
 
@@ -270,6 +276,7 @@ fn completion(kept: &ResultModel) -> CompletionRow {
         remembered: false,
         was_obstructed: kept.was_obstructed,
         input_checksum: 0,
+        digest: kept.terms.digest.0,
         packed_journal: Bytes::new(),
         last_failure: None,
     }

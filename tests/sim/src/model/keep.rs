@@ -60,6 +60,7 @@ impl PartitionModel {
         for (_, id) in results {
             self.forget(id);
         }
+        self.expire_promises();
         let expired =
             self.objects.iter().filter(|(id, obj)| self.is_swept(obj.expiry_due, || Expiry::State((*id).clone())));
         let expired: Vec<_> = expired.map(|(object, _)| object.clone()).collect();
@@ -101,6 +102,7 @@ impl PartitionModel {
     pub(crate) fn is_late(&self, at: u64) -> bool {
         self.kept.values().any(|kept| kept.until < at || (1..at).contains(&kept.journal_until))
             || self.objects.values().any(|obj| (1..at).contains(&obj.expires))
+            || self.promises.values().any(|promise| (1..at).contains(&promise.expires_at))
             || self.timers.first().is_some_and(|timer| timer.due < at)
     }
 }

@@ -39,12 +39,13 @@ impl PartitionModel {
         };
         let cancel = signal.signal == Some(SignalId::Index(SIGNAL_CANCEL));
         let flow = inv.target.form() == Form::Flow;
+        let keeps_result = !waiting || inv.may_be_retried();
         if cancel && self.forward(id, Verb::Cancel) {
             return;
         }
         if cancel && (waiting || !flow) {
             let outcome = Outcome::failure(Failure::new(409, "canceled"));
-            return self.complete(id, &outcome, EndCause::Order, !waiting);
+            return self.complete(id, &outcome, EndCause::Order, keeps_result);
         }
         self.note(id, Code::SIGNAL, &note);
         let status = self.invocations.get(&id).map(|inv| &inv.status);
@@ -115,6 +116,7 @@ impl PartitionModel {
         }
         let Some(inv) = self.invocations.get(&id) else { return };
         let started = !matches!(inv.status, ModelStatus::Scheduled(_) | ModelStatus::Queued);
+        let keeps_result = started || inv.may_be_retried();
         let notes = inv.journal.iter().filter(|(code, _)| *code == Code::CALL_INVOCATION_ID);
         let children: Vec<_> = notes.filter_map(|(_, bytes)| callee(bytes)).collect();
         let is_deployed = inv.version.as_ref().is_some_and(|version| version.starts_with("dp_"));
@@ -122,7 +124,7 @@ impl PartitionModel {
             let creator = (!is_deployed).then(|| id.to_bytes().to_vec());
             self.send(OutboxBody::Control(Control { creator, ..Control::new(child, Verb::Kill) }));
         }
-        self.complete(id, &Outcome::failure(Failure::new(409, "killed")), EndCause::Order, started);
+        self.complete(id, &Outcome::failure(Failure::new(409, "killed")), EndCause::Order, keeps_result);
     }
 
     fn resume(&mut self, id: InvocationId, requested: Option<&str>) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::command::{Access, Control, Form};
 use abide_model::id::InvocationId;
+use abide_model::idempotency::RequestDigest;
 use abide_model::protocol::{
     Call, Code, CompletePromise, InvocationTarget, Notification, NotificationId, NotificationResult, OneWayCall,
     PlainCommand, PromiseCommand, Sleep, StateKeyCommand, Void,
@@ -58,6 +59,7 @@ impl PartitionModel {
             schedule: String::new(),
             repeats: binary(id),
             idempotency: None,
+            digest: RequestDigest::default(),
             by: Bytes::new(),
             ..kept.terms.clone()
         };

@@ -32,6 +32,9 @@ impl PartitionModel {
         for (due, first) in &self.wakes {
             add(*due, Expiry::Waiters(*first));
         }
+        for (key, promise) in self.promises.iter().filter(|(_, promise)| promise.expires_at != 0) {
+            add(promise.expires_at, Expiry::Promise(Box::new(key.clone())));
+        }
         index.sort_unstable();
         index
     }
@@ -44,7 +47,9 @@ impl PartitionModel {
         let permits: usize = self.limits.values().map(|limit| limit.cooling.len()).sum();
         let states = self.objects.values().filter(|obj| (1..=now).contains(&obj.expiry_due));
         let erasures = self.erasures.expiries().filter(|key| key.due.0 <= now);
-        let due_max = 2 * results.count() + permits + states.count() + erasures.count() + self.wakes.len();
+        let promises = self.promises.values().filter(|promise| (1..=now).contains(&promise.expires_at));
+        let due_max =
+            2 * results.count() + permits + states.count() + erasures.count() + promises.count() + self.wakes.len();
 
         self.sweep_end = None;
         if due_max > EXPIRIES_PER_COMMAND_MAX {

@@ -228,7 +228,7 @@ impl WalletClients<'_> {
     }
 }
 
-/// Returns whether a failed transaction can never commit. A cancellation frees the id of a queued one, so another copy
+/// Returns whether a failed transaction can never commit. A purge frees the id of a cancelled one, so another copy
 /// of a repeated request may still run.
 fn is_final(failure: &Failure, is_repeated: bool) -> bool {
     if is_repeated { failure.code == INSUFFICIENT_FUNDS } else { failure.code != GONE }
