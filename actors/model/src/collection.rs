@@ -39,6 +39,21 @@ pub struct CollectionId {
 }
 
 impl CollectionId {
+    /// The bits of the nonce that a restore of the object replaces. The others are the [`CollectionId::tag`].
+    const RESTORED_BITS: u32 = 40;
+
+    /// Returns a number that distinguishes the collections of one millisecond. A restore keeps it.
+    #[must_use]
+    pub fn tag(self) -> u64 {
+        self.nonce >> Self::RESTORED_BITS
+    }
+
+    /// Returns the id of a restored copy. It keeps the time and the tag, because the positions of readers contain them.
+    #[must_use]
+    pub fn restored(self, random: u64) -> Self {
+        Self { nonce: self.nonce ^ (random >> (u64::BITS - Self::RESTORED_BITS)).max(1), ..self }
+    }
+
     /// Returns the inverse of `to_string`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
@@ -514,6 +529,15 @@ mod tests {
         assert_eq!(CollectionId::referred_with_rest_by(&ID.reference()), None);
         let other = CollectionId { nonce: 1, ..ID };
         assert_eq!(other.replacing(ID.reference_with_rest("[1, 2]").as_bytes()), other.reference_with_rest("[1, 2]"));
+    }
+
+    #[test]
+    fn restored_id_differs_and_keeps_the_time_and_the_tag() {
+        for random in [0, 1 << 24, u64::MAX] {
+            let restored = ID.restored(random);
+            assert_ne!(restored, ID);
+            assert_eq!((restored.created_at, restored.tag()), (ID.created_at, ID.tag()));
+        }
     }
 
     #[test]

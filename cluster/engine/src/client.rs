@@ -5,6 +5,7 @@ mod private;
 mod query;
 
 use std::future::ready;
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -101,6 +102,18 @@ impl LocalTransport {
         }))
     }
 
+    fn submit_call(&self, request: InvokeRequest) -> BoxFuture<'static, Result<Bytes, TransportError>> {
+        let called = self.engine.call(request);
+        Box::pin(async move {
+            let (id, receiver) = called.map_err(|error| refused(None, error))?;
+            match receiver.await {
+                Ok(Ok(completion)) => result(completion.outcome),
+                Ok(Err(refusal)) => Err(refused(Some(id), refusal.into())),
+                Err(_) => Err(refused(Some(id), Refusal::OutcomeUnknown.into())),
+            }
+        })
+    }
+
     fn request(&self, request: OutgoingRequest) -> InvokeRequest {
         self.engine.traced(self.untraced(request))
     }
@@ -136,14 +149,12 @@ impl Transport for LocalTransport {
         if let Err(refusal) = self.check_requirement(&request) {
             return Box::pin(ready(Err(refusal)));
         }
-        let called = self.engine.call(self.request(request));
+        let starts = self.engine.follower_starts().before(slice::from_ref(&request));
+        let request = self.request(request);
+        let Some(starts) = starts else { return self.submit_call(request) };
         Box::pin(async move {
-            let (id, receiver) = called.map_err(|error| refused(None, error))?;
-            match receiver.await {
-                Ok(Ok(completion)) => result(completion.outcome),
-                Ok(Err(refusal)) => Err(refused(Some(id), refusal.into())),
-                Err(_) => Err(refused(Some(id), Refusal::OutcomeUnknown.into())),
-            }
+            starts.await;
+            self.submit_call(request).await
         })
     }
 
@@ -151,8 +162,12 @@ impl Transport for LocalTransport {
         if let Err(refusal) = self.check_requirement(&request) {
             return Box::pin(ready(Err(refusal)));
         }
+        let starts = self.engine.follower_starts().before(slice::from_ref(&request));
         let request = self.request(request);
         Box::pin(async move {
+            if let Some(starts) = starts {
+                starts.await;
+            }
             self.engine.send_in_process(request).await.map(acceptance).map_err(|error| refused(None, error))
         })
     }
@@ -196,6 +211,7 @@ impl Transport for LocalTransport {
         result: SignalResult,
     ) -> BoxFuture<'_, Result<(), TransportError>> {
         Box::pin(async move {
+            self.engine.follower_starts().wait(&[]).await;
             let target = self.stored_id(target).await?;
             self.authorize(target, AccessOperation::Signal).await?;
             ordered(target, self.engine.signal(target, name, result).await)
@@ -204,6 +220,7 @@ impl Transport for LocalTransport {
 
     fn complete(&self, awakeable: AwakeableId, result: SignalResult) -> BoxFuture<'_, Result<(), TransportError>> {
         Box::pin(async move {
+            self.engine.follower_starts().wait(&[]).await;
             let id = self.stored_id(awakeable.invocation).await?;
             let awakeable = AwakeableId { invocation: id, ..awakeable };
             let completed = async {
@@ -229,6 +246,7 @@ impl Transport for LocalTransport {
             Stop::Kill => Order::Kill,
         };
         Box::pin(async move {
+            self.engine.follower_starts().wait(&[]).await;
             let target = self.stored_id(target).await?;
             self.authorize(target, AccessOperation::Cancel).await?;
             ordered(target, self.engine.control(target, order).await)
@@ -261,7 +279,10 @@ impl Transport for LocalTransport {
     }
 
     fn follow_log(&self, request: OutgoingRequest, next: Arc<AtomicU64>) -> BoxStream<Result<Bytes, TransportError>> {
-        self.subscribe(request, move |pages| pages.set_input(next.load(Ordering::Relaxed).to_string().into()))
+        let from = next.load(Ordering::Relaxed);
+        let set_index =
+            move |pages: &mut Subscription| pages.set_input(next.load(Ordering::Relaxed).to_string().into());
+        self.engine.follower_starts().begin(request, from, |request| self.subscribe(request, set_index))
     }
 }
 

@@ -36,6 +36,7 @@ mod entries;
 mod erasures;
 mod feeds;
 mod flow_queries;
+mod follower_starts;
 mod holds;
 mod imports;
 mod indexes;
@@ -95,6 +96,7 @@ pub use self::compaction::{CompactionReport, Compactor};
 pub use self::deployments::{DeploymentChange, DeploymentError, Deployments, NewDeployment, Registered};
 pub use self::erasures::{ErasureProgress, Erasures};
 pub use self::feeds::Feeds;
+pub(crate) use self::follower_starts::FollowerStarts;
 pub use self::holds::{Holds, NodeCall};
 pub use self::imports::Imports;
 pub use self::indexes::{Indexes, LiveQuery, QueryCaller, StoredIndex};
@@ -160,6 +162,7 @@ struct EngineInner {
     sources: SubscriptionSources,
     /// Forwarded invocations in flight on this node.
     serving: Serving,
+    follower_starts: FollowerStarts,
 }
 
 /// The resources for sending requests to other nodes.
@@ -257,6 +260,7 @@ impl Engine {
             projections,
             sources,
             serving: Serving::default(),
+            follower_starts: FollowerStarts::default(),
         });
         inner.router.host().queries().connect(&inner);
         Self(inner)
@@ -346,6 +350,10 @@ impl Engine {
     #[must_use]
     pub fn authorizer(&self) -> &Authorizer {
         &self.0.authorizer
+    }
+
+    pub(crate) fn follower_starts(&self) -> &FollowerStarts {
+        &self.0.follower_starts
     }
 
     #[must_use]
@@ -769,7 +777,9 @@ impl Engine {
         let (id, mut invoke) = admitted.map_err(|error| EngineError::invalid(error.to_string()))?;
         RequestStage::Received { is_send: one_way }.log(id, invoke.target.as_ref());
         authorize::check_claims(&invoke.headers)?;
-        if !self.0.router.host().cluster_rules().peer_rules().is_empty() {
+        let rules = self.0.router.host().cluster_rules();
+        rules.add_random_secrets(&mut invoke, random::u64);
+        if !rules.peer_rules().is_empty() {
             self.0.authorizer.apply_peer_rules(&mut invoke)?;
         }
         if executable.descriptor().authorizes(Some(index)) {

@@ -12,6 +12,7 @@ pub use crate::calls::{
 #[cfg(feature = "http")]
 pub use crate::calls::{HttpTransport, InvalidBase, InvalidToken};
 pub use crate::flow::{FlowCaller, TransactionFuture};
+pub use crate::log_page::{LogPosition, ParsePositionError};
 pub use crate::transport::{
     Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, Start, Stop, Transport, TransportError,
 };

@@ -243,7 +243,8 @@ class Target {
    */
   stream(handler, options = {}) {
     const request = () => ({ stream: this.#path(handler), resume: options.offset });
-    return feeds.stream(this.#parts, request, options.signal);
+    const batches = feeds.stream(this.#parts, request, options.signal);
+    return options.offset === "now" ? feeds.startAtOnce(this.#parts, batches) : batches;
   }
 
   /** @param {string} handler */

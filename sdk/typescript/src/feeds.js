@@ -55,6 +55,22 @@ export function stream(parts, request, signal) {
 }
 
 /**
+ * Starts a stream from `now` before its first read. Its first batch is empty, and fixes its offset.
+ * @param {ClientParts} parts
+ * @param {AsyncGenerator<Batch<unknown>, void, void>} batches
+ */
+export function startAtOnce({ transport }, batches) {
+  const next = batches.next.bind(batches);
+  const first = Promise.resolve().then(() => next());
+  transport.holdRequestsFor(first);
+  batches.next = () => {
+    batches.next = next;
+    return first;
+  };
+  return batches;
+}
+
+/**
  * @template Item
  * @param {ClientParts} parts
  * @param {() => SubscriptionRequest} request Runs at the first read, so that the loop receives its errors.

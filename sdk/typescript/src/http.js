@@ -104,6 +104,8 @@ export class Transport {
   #operations = new Set();
   /** @type {Error | undefined} */
   #closeReason;
+  /** @type {Set<Promise<unknown>>} */
+  #streamStarts = new Set();
 
   /** @param {ClientOptions} options */
   constructor(options) {
@@ -161,6 +163,22 @@ export class Transport {
   }
 
   /**
+   * Delays new requests until `start` settles, so that a stream from `now` misses no entry that they cause. The delay
+   * is bounded, because a stream retries for longer than a call does.
+   * @param {Promise<unknown>} start
+   */
+  holdRequestsFor(start) {
+    const settled = new AbortController();
+    const release = () => settled.abort();
+    start.then(release, release);
+    /** @type {Promise<unknown>} */
+    const hold = sleep(RESPONSE_TIMEOUT_MS, settled.signal)
+      .catch(() => {})
+      .then(() => this.#streamStarts.delete(hold));
+    this.#streamStarts.add(hold);
+  }
+
+  /**
    * Sends a request until it has an outcome, and returns its result.
    * @param {IngressRequest} request
    * @returns {Promise<unknown>}
@@ -170,6 +188,7 @@ export class Transport {
     let mayHaveRun = false;
     let hasYielded = false;
     try {
+      if (this.#streamStarts.size > 0) await abortable(Promise.all(this.#streamStarts), operation.signal);
       for (let attempt = 1; ; attempt++) {
         const connection = this.begin(operation.signal);
         await this.#slots.acquire(connection.signal, { isRepeat: hasYielded, isPinned: request.isPinned });

@@ -44,7 +44,10 @@ export interface WatchOptions {
 }
 
 export interface StreamOptions extends WatchOptions {
-  /** The `offset` of an earlier batch, or `now`. The default is the oldest entry. */
+  /**
+   * The `offset` of an earlier batch, or `now`. The default is the oldest entry. A stream from `now` starts at once,
+   * and the client's later calls wait for its first batch, which is empty.
+   */
   offset?: string | undefined;
 }
 

@@ -202,6 +202,30 @@ test("slow_reader_skips_values_but_no_entries", async (t) => {
   assert.deepEqual((await next).entries, ["y"]);
 });
 
+test("call_after_a_stream_from_now_waits_for_its_offset", async (t) => {
+  const { ingress, account } = await connect(t);
+  const stream = account.stream("history", { offset: "now" });
+  const result = account.call("deposit", 1);
+  const opening = await ingress.next();
+  assert.equal(opening.line, "POST /restate/live");
+  const live = opening.accept();
+  live.emit("entries", { id: "0", resume: "7", entries: [], upToDate: true });
+  (await ingress.next()).respond(200, "1");
+  assert.equal(await result, 1);
+  live.emit("entries", { id: "0", resume: "8", entries: [1], upToDate: true });
+  assert.deepEqual([(await take(stream)).entries, (await take(stream)).entries], [[], [1]]);
+});
+
+test("refused_stream_from_now_releases_calls_and_throws_at_its_first_read", async (t) => {
+  const { ingress, account } = await connect(t);
+  const stream = account.stream("history", { offset: "now" });
+  const result = account.call("deposit", 1);
+  (await ingress.next()).accept().emit("error", { id: "0", status: 403, error: refusal(403) });
+  (await ingress.next()).respond(200, "1");
+  assert.equal(await result, 1);
+  await assert.rejects(stream.next(), { status: 403 });
+});
+
 test("gone_offset_is_thrown_after_the_unread_entries", async (t) => {
   const { ingress, account } = await connect(t);
   const stream = account.stream("history");

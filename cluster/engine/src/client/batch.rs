@@ -14,6 +14,7 @@ impl LocalTransport {
         delivery: Delivery,
         convert: fn(ItemAnswer) -> Result<T, TransportError>,
     ) -> Vec<Result<T, TransportError>> {
+        self.engine.follower_starts().wait(&requests).await;
         let mut items = Vec::with_capacity(requests.len());
         let admit = |request| {
             self.check_requirement(&request)?;

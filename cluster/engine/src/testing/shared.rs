@@ -15,7 +15,7 @@ use super::trace::Trace;
 use super::{Crash, Side};
 use crate::client::LocalTransport;
 use crate::driver::inspect::Probe;
-use crate::engine::Engine;
+use crate::engine::{Engine, FollowerStarts};
 
 pub(super) struct Shared(Mutex<Inner>);
 
@@ -31,6 +31,7 @@ struct Inner {
     registry: Registry,
     /// The number of generated idempotency keys.
     keys: u64,
+    follower_starts: FollowerStarts,
     /// Wakes the loop of the world.
     root: Option<Waker>,
 }
@@ -50,7 +51,17 @@ impl Shared {
         let faults = Faults { random, crashes, loss: 0.0, log_latency: (Duration::ZERO, Duration::ZERO) };
         let trace = Trace::default();
         let registry = Registry::default();
-        let inner = Inner { trace, faults, commits: 0, incarnation: 0, engine: None, registry, keys: 0, root: None };
+        let inner = Inner {
+            trace,
+            faults,
+            commits: 0,
+            incarnation: 0,
+            engine: None,
+            registry,
+            keys: 0,
+            follower_starts: FollowerStarts::default(),
+            root: None,
+        };
         Arc::new(Self(Mutex::new(inner)))
     }
 
@@ -64,6 +75,10 @@ impl Shared {
 
     pub(super) fn trace_text(&self) -> String {
         self.inner().trace.text()
+    }
+
+    pub(super) fn follower_starts(&self) -> FollowerStarts {
+        self.inner().follower_starts.clone()
     }
 
     pub(super) fn commits(&self) -> u64 {

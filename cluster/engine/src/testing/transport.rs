@@ -92,6 +92,7 @@ impl WorldTransport {
         &self,
         ask: impl for<'a> Fn(&'a LocalTransport) -> BoxFuture<'a, Result<T, TransportError>>,
     ) -> Result<(T, bool), TransportError> {
+        self.shared.follower_starts().wait(&[]).await;
         let mut repeated = false;
         loop {
             let incarnation = self.shared.incarnation();
@@ -221,7 +222,10 @@ impl Transport for WorldTransport {
     }
 
     fn follow_log(&self, request: OutgoingRequest, next: Arc<AtomicU64>) -> BoxStream<Result<Bytes, TransportError>> {
-        self.follow(move |transport| transport.follow_log(request.clone(), Arc::clone(&next)))
+        // The world keeps the start itself, because the node loses it in a crash.
+        self.shared.follower_starts().begin(request, next.load(Ordering::Relaxed), |request| {
+            self.follow(move |transport| transport.follow_log(request.clone(), Arc::clone(&next)))
+        })
     }
 
     fn query_index(&self, query: IndexQuery) -> BoxFuture<'_, Result<Bytes, TransportError>> {

@@ -121,9 +121,8 @@ fn refuse_omitted_collections(changes: &[FieldChange], loads: &[CollectionLoad])
     Ok(())
 }
 
-/// The new id keeps the time of `earlier`, because the offsets of streams contain it.
 fn load(earlier: CollectionId, staged: Option<&str>, entries: &[RawEntry]) -> Result<CollectionLoad, AdminError> {
-    let fresh = || CollectionId { nonce: u64::try_from(random::u128() >> 64).unwrap_or_default(), ..earlier };
+    let fresh = || earlier.restored(u64::try_from(random::u128() >> 64).unwrap_or_default());
     let id = staged.map(collection_id).transpose()?.unwrap_or_else(fresh);
     if id.created_at != earlier.created_at {
         return Err(AdminError::invalid(format!("the staged entries {id} belong to another collection")));

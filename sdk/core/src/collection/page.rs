@@ -66,11 +66,11 @@ pub fn answer_page<T>(log: &Log<T>, from: Option<u64>) -> HandlerResult {
         bytes += value.len();
         values.push(value);
     }
-    let created_at = log.handle.lock().id.map_or(0, |id| id.created_at);
+    let (created_at, tag) = log.handle.lock().id.map_or((0, 0), |id| (id.created_at, id.tag()));
     let epochs = epochs(log)?;
     let entries: Result<Vec<&RawValue>, _> = values.iter().map(|value| serde_json::from_slice(value)).collect();
     let page = |entries| {
-        serde_json::to_vec(&LogPage { start, entries, end: head.end(), closed: head.closed, created_at, epochs })
+        serde_json::to_vec(&LogPage { start, entries, end: head.end(), closed: head.closed, created_at, tag, epochs })
     };
     entries.and_then(page).map(Into::into).map_err(|error| Failure::new(500, format!("an entry of the log: {error}")))
 }
