@@ -39,7 +39,7 @@ impl Signup {
     #[handler(journal_retention = "1d")]
     async fn run(&mut self, cx: &mut Flow, email: String) -> Result<SignupStatus, Terminal> {
         let name = cx.key();
-        // Use OS randomness in a step. `cx.random` derives from the invocation id, which is not secret.
+        // Use OS randomness in a step. The seed of `cx.random` is too short for a secret.
         let secret = cx.run("draw a secret", || async { Ok(format!("{:016x}", getrandom::u64()?)) }).await?;
         cx.promise::<String>(SECRET).resolve(&secret).await?;
         let link = format!("/Signup/{name}/confirm with \"{secret}\"");

@@ -2,25 +2,33 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use abide_model::command::Invoke;
+use abide_model::level::{self, FeatureLevel};
 use abide_model::quota::Quotas;
 
 use crate::peer_rules::{CallerRule, PeerRules};
 
-/// The quota of state and the access rules of other nodes, shared by all clones. The driver keeps them current.
+/// The quota of state, the feature level and the access rules of other nodes, shared by all clones. The driver keeps
+/// them current.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterRules(Arc<RulesInForce>);
 
 #[derive(Debug)]
 struct RulesInForce {
     state_bytes_max: AtomicU64,
+    has_random_secrets: AtomicBool,
     peer_rules: PeerRules,
 }
 
 impl Default for RulesInForce {
     fn default() -> Self {
-        Self { state_bytes_max: Quotas::IMPLIED.state_bytes.into(), peer_rules: PeerRules::default() }
+        Self {
+            state_bytes_max: Quotas::IMPLIED.state_bytes.into(),
+            has_random_secrets: false.into(),
+            peer_rules: PeerRules::default(),
+        }
     }
 }
 
@@ -42,5 +50,38 @@ impl ClusterRules {
 
     pub(crate) fn state_bytes_max(&self) -> u64 {
         self.0.state_bytes_max.load(Ordering::Relaxed)
+    }
+
+    pub fn set_level(&self, level: FeatureLevel) {
+        self.0.has_random_secrets.store(level.has(level::RANDOM_SECRETS), Ordering::Relaxed);
+    }
+
+    /// Makes the random numbers of a new invocation and of its later parts unpredictable, if every node supports that.
+    ///
+    /// The runs of schedules and Kafka records need no secret, because their ids are random and reach no caller.
+    #[inline]
+    pub fn add_random_secrets(&self, invoke: &mut Invoke, draw: impl Fn() -> u64) {
+        if self.0.has_random_secrets.load(Ordering::Relaxed) {
+            invoke.random_secret = draw();
+            for part in &mut invoke.parts {
+                part.random_secret = draw();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn random_secrets_below_their_level_are_omitted() {
+        let rules = ClusterRules::default();
+        for (level, secret) in [(level::RANDOM_SECRETS - 1, 0), (level::RANDOM_SECRETS, 7)] {
+            let mut invoke = Invoke { parts: vec![Invoke::default()], ..Invoke::default() };
+            rules.set_level(FeatureLevel(level.into()));
+            rules.add_random_secrets(&mut invoke, || 7);
+            assert_eq!([invoke.random_secret, invoke.parts[0].random_secret], [secret; 2], "level {level}");
+        }
     }
 }

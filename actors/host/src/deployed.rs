@@ -188,7 +188,12 @@ impl<P: Port> DeployedTurn<P> {
         let remote = self.service.executable.remote().ok_or_else(|| Failure::new(500, "the service is native"))?;
         let _timer = self.service.metrics.deployed_turn(self.handler);
         let value = Some(Value { content: request.input.clone() });
-        let input = Input { headers: request.headers.to_vec(), value, ..Input::default() };
+        let input = Input {
+            headers: request.headers.to_vec(),
+            value,
+            random_secret: request.random_secret,
+            ..Input::default()
+        };
         let mut journal = vec![RawMessage::new(Code::INPUT, &input)];
         let mut draft = TurnDraft::new(self, request);
         loop {

@@ -162,6 +162,7 @@ fn resolve<P: Port>(
         failure.message = format!("{}/{} cannot be called: {}", callee.service, callee.handler, failure.message);
         failure
     })?;
+    env.settings.cluster_rules.add_random_secrets(&mut invoke, || env.random.u64());
     if let Some(name) = timer_name {
         timer::set_name(&mut invoke, name)?;
     }
@@ -205,7 +206,10 @@ fn resolve_transaction<P: Port>(
         plan.admit(request, env.settings.retention, env.now(), || env.random.u128())
     });
     let invoke = match admitted {
-        Ok((_, invoke)) => invoke,
+        Ok((_, mut invoke)) => {
+            env.settings.cluster_rules.add_random_secrets(&mut invoke, || env.random.u64());
+            invoke
+        }
         // A turn fails as a whole. A flow waits for missing code, as it does for any call.
         Err(failure) if callee.is_typed || failure.code == 404 => return Err(failure),
         // The parts come from the flow's data, so another attempt would fail again.

@@ -37,6 +37,7 @@ pub(crate) struct TurnRequest<'a> {
     pub(crate) headers: &'a [Header],
     /// Whether the result may outlive the response, so that other callers can request it.
     pub(crate) may_be_stored: bool,
+    pub(crate) random_secret: u64,
 }
 
 impl<'a> TurnRequest<'a> {
@@ -48,6 +49,7 @@ impl<'a> TurnRequest<'a> {
             input: &work.input,
             headers: &work.headers,
             may_be_stored: true,
+            random_secret: work.random_secret,
         }
     }
 
@@ -55,7 +57,15 @@ impl<'a> TurnRequest<'a> {
         let key = invoke.target.as_ref().and_then(|target| target.key.as_deref());
         let may_be_stored =
             invoke.idempotency_key.is_some() || invoke.retention_ms > 0 || invoke.journal_retention_ms > 0;
-        Self { id, key, target: invoke.target.as_ref(), input: &invoke.input, headers: &invoke.headers, may_be_stored }
+        Self {
+            id,
+            key,
+            target: invoke.target.as_ref(),
+            input: &invoke.input,
+            headers: &invoke.headers,
+            may_be_stored,
+            random_secret: invoke.random_secret,
+        }
     }
 }
 
@@ -346,7 +356,7 @@ fn start<P: Port>(env: &Env<P>, request: &TurnRequest<'_>) -> TurnStart {
         key: request.key.map(str::to_owned),
         headers: request.headers.to_vec(),
         now: env.now(),
-        seed: request.id.seed(),
+        seed: request.id.random_seed(request.random_secret),
     }
 }
 

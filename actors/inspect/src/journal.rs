@@ -160,7 +160,7 @@ fn entry_among(index: u32, row: &JournalRow, collections: &[CollectionRow]) -> J
 fn fill(message: &RawMessage, collections: &[CollectionRow], out: &mut JournalEntry) -> Result<(), CodecError> {
     match DecodedEntry::decode(message)? {
         // Omit the token: it is the secret that allows completing the invocation's awakeables.
-        DecodedEntry::Input(Input { headers, name, value, awakeable_token: _ }) => {
+        DecodedEntry::Input(Input { headers, name, value, awakeable_token: _, random_secret: _ }) => {
             out.name = some(name);
             out.headers = Some(headers.len());
             put_value(out, value.as_ref());

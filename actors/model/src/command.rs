@@ -360,6 +360,9 @@ pub struct Invoke {
     /// otherwise. Ignored before level 17.
     #[prost(fixed64, tag = "21")]
     pub digest: u64,
+    /// Becomes [`crate::protocol::Input::random_secret`]. It is 0 below [`crate::level::RANDOM_SECRETS`].
+    #[prost(fixed64, tag = "40")]
+    pub random_secret: u64,
     /// Whether the receiving node's code has an `authorize` function for this outside request. A leader without one
     /// refuses a direct call. The rules ignore it.
     #[prost(bool, tag = "70")]

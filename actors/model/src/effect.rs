@@ -259,6 +259,8 @@ pub struct Work {
     pub incarnation: u64,
     /// Whether a caller waits for the result.
     pub awaited: bool,
+    /// See [`Input::random_secret`].
+    pub random_secret: u64,
 }
 
 impl Work {
@@ -279,6 +281,7 @@ impl Work {
             failures: row.failures,
             incarnation: row.incarnation,
             awaited: !row.one_way,
+            random_secret: input.random_secret,
         })
     }
 }

@@ -356,10 +356,17 @@ impl InvocationId {
         })
     }
 
-    /// Returns the stable, uniformly distributed seed of the invocation's random numbers.
+    /// Returns a stable, uniformly distributed hash of the id. It is no secret.
     #[must_use]
     pub fn seed(self) -> u64 {
         xxh3_64(&self.to_bytes())
+    }
+
+    /// Returns the seed of the invocation's random numbers, given its [`crate::protocol::Input::random_secret`].
+    /// Replays depend on the result, so this must never change.
+    #[must_use]
+    pub fn random_seed(self, secret: u64) -> u64 {
+        self.seed() ^ secret
     }
 }
 

@@ -24,6 +24,10 @@ impl FeatureLevel {
     }
 }
 
+/// A node gives each request a [`crate::command::Invoke::random_secret`]. The previous release would drop it, and then
+/// store other rows and draw other numbers.
+pub const RANDOM_SECRETS: u8 = LEVEL_17;
+
 /// An unset `partition_builds` means `one`. Below this level it means `mixed`, because all leaders must agree.
 pub const ONE_BUILD_BY_DEFAULT: u8 = LEVEL_17;
 /// A client's request with an idempotency key stores its [digest](crate::idempotency::RequestDigest).

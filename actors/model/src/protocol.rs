@@ -373,6 +373,10 @@ pub struct Input {
     /// reference protocol lacks this field, so its SDKs skip it. They receive the token as part of the invocation id.
     #[prost(bytes = "bytes", tag = "1000")]
     pub awakeable_token: Bytes,
+    /// Random bits in the seed of the invocation's random numbers, so that its id does not reveal them. With 0, the id
+    /// alone decides. Deployments skip this field, and receive the seed.
+    #[prost(fixed64, tag = "1040")]
+    pub random_secret: u64,
 }
 
 /// Code 0401.

@@ -346,7 +346,7 @@ fn write(
         key: start.key.clone().unwrap_or_default(),
         retry_count_since_last_stored_entry: start.failures,
         duration_since_last_stored_entry: start.clock.now().0.saturating_sub(end.appended_at),
-        random_seed: flow_seed(start.id, start.journal.first()),
+        random_seed: flow_seed(start.id, start.journal.first()) ^ input.random_secret,
         limit_key: scope.as_ref().filter(|_| protocol >= FUTURES).and_then(|_| limit_key(input)).map(str::to_owned),
         scope: scope.filter(|_| protocol >= FUTURES),
         idempotency_key: start.idempotency_key.clone().filter(|_| protocol >= FUTURES),
@@ -357,7 +357,7 @@ fn write(
     }
 }
 
-/// Returns the random seed of the flow `id`, whose journal begins with `input`.
+/// Returns the part of the random seed that derives from the flow `id`, whose journal begins with `input`.
 fn flow_seed(id: InvocationId, input: Option<&JournalRow>) -> u64 {
     let origin = input.map(|input| RestartOrigin::of_input(&input.payload)).unwrap_or_default();
     seed(&origin.random_source(id).to_bytes())

@@ -63,6 +63,7 @@ use abide_model::command::Body;
 use abide_model::effect::Effect;
 use abide_model::handover::{DrainMode, InterruptReason, InterruptedSteps};
 use abide_model::id::{PartitionId, ReplicaId};
+use abide_model::level::FeatureLevel;
 use abide_partition::{Dropped, Input, Message, Output};
 use abide_sdk::Registry;
 use abide_storage::{LogStore, StateStore};
@@ -178,6 +179,10 @@ impl Driver {
         let budgets = AttemptBudgets::shared(&settings, registry, count, move |driver| queues.wake(driver));
         let shared = Shared { settings, cluster, metrics, siblings, board: StatusBoard::new(count), budgets, relayer };
         let Shared { settings, cluster, metrics, .. } = &shared;
+        if !settings.meta {
+            // Without peers, all rules of this build apply.
+            host.cluster_rules().set_level(FeatureLevel(abide_model::codec::features()));
+        }
         let store = Arc::new(DriverStore::new(state));
         let state: Arc<dyn StateStore> = store.clone();
         let mut drivers = Vec::with_capacity(count);

@@ -130,7 +130,7 @@ fn callee(view: &dyn RawView, journal: &JournalReader, call: &JournalEntry) -> S
     Ok(next.filter(|next| next.completion_id == Some(completion)).and_then(|next| next.invocation_id))
 }
 
-/// Masks credentials and removes awakeable tokens.
+/// Masks credentials, and removes awakeable tokens and the secrets of random numbers.
 fn without_secrets(message: RawMessage) -> Result<RawMessage, CodecError> {
     let mask = |mut headers: Vec<Header>| {
         credentials::mask(&mut headers);
@@ -141,7 +141,7 @@ fn without_secrets(message: RawMessage) -> Result<RawMessage, CodecError> {
     Ok(match code {
         Code::INPUT => {
             let input: Input = message.decode()?;
-            RawMessage::new(code, &Input { headers: mask(input.headers), awakeable_token, ..input })
+            RawMessage::new(code, &Input { headers: mask(input.headers), awakeable_token, random_secret: 0, ..input })
         }
         Code::CALL => {
             let call: Call = message.decode()?;

@@ -161,8 +161,9 @@ impl Flow {
         }
     }
 
-    /// Returns a random number that is the same in every attempt. It derives from the invocation
-    /// id, so generate secrets with the operating system's generator inside [`Flow::run`] instead.
+    /// Returns a random number that is the same in every attempt. Another invocation draws other numbers, even with
+    /// the same key. The seed has 64 bits and operators can export it, so generate secrets with the operating system's
+    /// generator inside [`Flow::run`] instead.
     ///
     /// Each step has its own numbers, and its retries repeat them. They depend on the step's name and on the number of
     /// earlier steps with that name.

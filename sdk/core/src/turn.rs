@@ -1,6 +1,6 @@
 //! Contexts of turns: handlers that run to their end without waiting.
 
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::sync::OnceLock;
 
 use abide_model::erasure::{KeySelection, Removal};
@@ -87,7 +87,8 @@ pub struct TurnCancel {
 /// ```
 pub struct Turn {
     start: TurnStart,
-    random: RefCell<Random>,
+    /// Created at the first draw, because most turns draw nothing.
+    random: RefCell<Option<Box<Random>>>,
     sends: RefCell<Vec<OutgoingSend>>,
     cancels: RefCell<Vec<TurnCancel>>,
     refused: RefCell<Option<String>>,
@@ -99,10 +100,9 @@ impl Turn {
     #[doc(hidden)]
     #[must_use]
     pub fn new(start: TurnStart) -> Self {
-        let random = RefCell::new(Random::new(start.seed));
         Self {
             start,
-            random,
+            random: RefCell::default(),
             sends: RefCell::default(),
             cancels: RefCell::default(),
             refused: RefCell::default(),
@@ -155,16 +155,22 @@ impl Turn {
         self.start.now
     }
 
-    /// Returns a random number. It derives from the invocation id, so do not use it as a secret.
+    /// Returns a random number. Another invocation draws other numbers, even with the same idempotency key. The seed
+    /// has 64 bits and operators can export it, so do not use the number as a secret.
     #[must_use]
     pub fn random(&self) -> u64 {
-        self.random.borrow_mut().u64()
+        self.generator().u64()
     }
 
     /// Like [`Turn::random`], large enough for a unique id.
     #[must_use]
     pub fn random_u128(&self) -> u128 {
-        self.random.borrow_mut().u128()
+        self.generator().u128()
+    }
+
+    fn generator(&self) -> RefMut<'_, Random> {
+        let create = || Box::new(Random::new(self.start.seed));
+        RefMut::map(self.random.borrow_mut(), |random| &mut **random.get_or_insert_with(create))
     }
 
     /// Returns the verified name of the caller: the name of its token, or the subject of its JWT.

@@ -1,6 +1,9 @@
 //! The random numbers of steps. Retries of flows in flight depend on them, so they never change.
 
 use abide::prelude::*;
+use abide_model::id::Millis;
+use abide_model::protocol::{Code, Input, RawMessage};
+use abide_model::table::JournalRow;
 use bytes::Bytes;
 
 use crate::machine::World;
@@ -57,6 +60,20 @@ fn step_of_a_flow_from_before_level_14_keeps_its_numbers() {
 #[test]
 fn step_of_a_new_flow_has_fixed_numbers_of_its_own() {
     assert_eq!(numbers(new_flow("in_step")), [14_322_523_909_337_211_363, numbers(old_flow("in_body"))[0]]);
+}
+
+#[test]
+fn secret_of_the_input_changes_the_numbers_of_the_flow_and_its_steps() {
+    let with_secret = |random_secret| {
+        let mut world = old_flow("in_step");
+        let input = Input { random_secret, ..world.journal[0].message().decode().unwrap() };
+        world.journal[0] = JournalRow::new(RawMessage::new(Code::INPUT, &input), Millis(0));
+        world.journal[0].set_step_random();
+        numbers(world)
+    };
+    assert_eq!(with_secret(1), with_secret(1));
+    let distinct: std::collections::BTreeSet<u64> = [0, 1, 2].into_iter().flat_map(with_secret).collect();
+    assert_eq!(distinct.len(), 6);
 }
 
 #[test]

@@ -401,6 +401,7 @@ impl PartitionModel {
             name: String::new(),
             value: Some(Value { content: invoke.input.clone() }),
             awakeable_token: invoke.awakeable_token.clone(),
+            random_secret: invoke.random_secret,
         };
         let mut input = Bytes::from(input.encode_to_vec());
         if target.form() == Form::Flow && !invoke.restarted_from.is_empty() {

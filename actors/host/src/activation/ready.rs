@@ -572,5 +572,5 @@ fn work_of(id: InvocationId, invoke: &Invoke) -> Option<Work> {
     let input = invoke.input.clone();
     let headers = invoke.headers.clone();
     let awaited = !invoke.one_way;
-    Some(Work { id, target, input, headers, failures: 1, incarnation: 0, awaited })
+    Some(Work { id, target, input, headers, failures: 1, incarnation: 0, awaited, random_secret: invoke.random_secret })
 }

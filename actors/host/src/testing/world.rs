@@ -299,10 +299,19 @@ impl World {
             name: String::new(),
             value: Some(Value { content: invoke.input.clone() }),
             awakeable_token: invoke.awakeable_token,
+            random_secret: invoke.random_secret,
         };
         let awaited = !invoke.one_way;
-        let work =
-            Work { id, target, input: invoke.input, headers: invoke.headers, failures: 0, incarnation: 1, awaited };
+        let work = Work {
+            id,
+            target,
+            input: invoke.input,
+            headers: invoke.headers,
+            failures: 0,
+            incarnation: 1,
+            awaited,
+            random_secret: invoke.random_secret,
+        };
         let exclusive = work.target.exclusive_object();
         let form = work.target.form();
         let sink =

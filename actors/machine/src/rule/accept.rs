@@ -174,6 +174,7 @@ fn first_work(id: InvocationId, invoke: Invoke, target: Target, row: &Invocation
         failures: 0,
         incarnation: row.incarnation,
         awaited: !invoke.one_way,
+        random_secret: invoke.random_secret,
     }
 }
 
@@ -337,6 +338,7 @@ fn input_entry(txn: &Txn<'_>, invoke: &Invoke, target: &Target) -> JournalRow {
         } else {
             Bytes::new()
         },
+        random_secret: invoke.random_secret,
     };
     let mut entry = JournalRow::new(RawMessage::new(Code::INPUT, &input), txn.now());
     // Only native flows have a token.

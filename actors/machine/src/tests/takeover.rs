@@ -53,6 +53,7 @@ fn expected(world: &World) -> Vec<Effect> {
                 failures: row.failures,
                 incarnation: row.incarnation,
                 awaited: !row.one_way,
+                random_secret: input.random_secret,
             };
             effects.push(Effect::Enqueued { object: object.clone(), work });
         }

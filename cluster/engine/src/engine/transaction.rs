@@ -33,6 +33,7 @@ impl Engine {
         if invoke.idempotency_key.as_deref().is_some_and(|key| !self.is_key_of_world(key)) {
             invoke.digest = digest::of_native(&invoke, self.0.build).0;
         }
+        router.host().cluster_rules().add_random_secrets(&mut invoke, random::u64);
         RequestStage::Received { is_send: invoke.one_way }.log(id, invoke.target.as_ref());
         let mut charges = Vec::new();
         for part in plan.parts() {

@@ -160,7 +160,7 @@ impl Watches {
 
     fn share_watch(&self, mut invoke: Invoke, compared: &ComparedHeaders, object: WatchedObject) -> Arc<SharedWatch> {
         invoke.headers = compared.mark(&invoke.headers);
-        let mut common = Invoke { id: Bytes::new(), ..invoke.clone() };
+        let mut common = Invoke { id: Bytes::new(), random_secret: 0, ..invoke.clone() };
         common.headers.retain(|header| compared.contains(&header.key));
         let key = Bytes::from(common.encode_to_vec());
         let mut all = self.all.lock();

@@ -104,6 +104,7 @@ pub(crate) struct FlowFacts {
     pub(crate) headers: Vec<Header>,
     /// The token embedded in this invocation's awakeable ids.
     pub(crate) awakeable_token: Option<AwakeableToken>,
+    random_seed: u64,
     random: Random,
     /// Whether each step has its own generator. The steps of older flows share `random`.
     has_step_random: bool,
@@ -174,13 +175,15 @@ impl Replay {
         }
         let input: Input = first.decode().map_err(|error| malformed(error.to_string()))?;
         let repetition = Repetition::of_input(&first.payload);
+        let random_seed = repetition.origin.random_source(id).random_seed(input.random_secret);
         let facts = FlowFacts {
             id,
             incarnation: start.incarnation,
             key: start.key,
             headers: input.headers,
             awakeable_token: (&*input.awakeable_token).try_into().ok(),
-            random: Random::new(repetition.origin.random_source(id).seed()),
+            random_seed,
+            random: Random::new(random_seed),
             has_step_random: start.journal[0].has_step_random(),
             workflow: kind == Kind::Workflow,
             queries: start.queries,

@@ -109,11 +109,13 @@ impl Remote for SimulatedDeployment {
 
 /// Returns the messages that an SDK would send for the turn.
 fn respond(code: &dyn Executable, handler: usize, start: AttemptStart) -> Vec<RawMessage> {
-    let Input { headers, value, .. } = start.journal[0].message().decode().expect("a journal begins with its input");
+    let Input { headers, value, random_secret, .. } =
+        start.journal[0].message().decode().expect("a journal begins with its input");
     let input = value.unwrap_or_default().content;
     let mut instance = code.instantiate(&start.fields).expect("the state decodes");
     let is_read = start.key.is_some() && code.descriptor().handlers[handler].access == Access::Shared;
-    let request = TurnStart { id: start.id, key: start.key, headers, now: start.clock.now(), seed: start.id.seed() };
+    let seed = start.id.random_seed(random_secret);
+    let request = TurnStart { id: start.id, key: start.key, headers, now: start.clock.now(), seed };
     let mut messages = Vec::new();
     let result = if is_read {
         instance.read(handler, &Read::new(request), input)

@@ -71,6 +71,7 @@ fn exclusive_invocations_queue_in_order() {
         failures: 0,
         incarnation: 1,
         awaited: true,
+        random_secret: 0,
     };
     let effects = world.apply_request(5, invoked(invoke(1, turn_on("k"))));
     assert_eq!(effects, [accepted(5, id(1)), Effect::Enqueued { object: object("k"), work }]);

@@ -79,6 +79,8 @@ pub(crate) struct WireAttempt {
     pub(crate) life: u64,
     #[prost(uint32, tag = "27")]
     pub(crate) handled_len: u32,
+    #[prost(fixed64, tag = "40")]
+    pub(crate) random_secret: u64,
 }
 
 /// Events for one attempt that the receiver runs, in log order.
@@ -136,7 +138,7 @@ impl WireAttempt {
         // The object is derived from the target. The idempotency key is omitted: only deployments need it, and every
         // node reaches them directly.
         let StartAttempt { partition, work, term, attempt, version, failures, journal, fields, .. } = start;
-        let Work { id, target, input, headers, failures: work_failures, incarnation, awaited } = work;
+        let Work { id, target, input, headers, failures: work_failures, incarnation, awaited, random_secret } = work;
         Self {
             delegator: delegator.0,
             partition: partition.0,
@@ -154,6 +156,7 @@ impl WireAttempt {
             replica_version_min: 0,
             incarnation,
             awaited,
+            random_secret,
             term,
             attempt,
             version,
@@ -182,8 +185,16 @@ impl WireAttempt {
         let id = InvocationId::from_bytes(&self.id)?;
         let target = target?;
         let object = target.object();
-        let work =
-            Work { id, target, input, headers, failures: self.work_failures, incarnation, awaited: self.awaited };
+        let work = Work {
+            id,
+            target,
+            input,
+            headers,
+            failures: self.work_failures,
+            incarnation,
+            awaited: self.awaited,
+            random_secret: self.random_secret,
+        };
         let partition = PartitionId(partition);
         let idempotency_key = None;
         let weight = Weight::default();
@@ -244,6 +255,7 @@ mod tests {
                 failures: 4,
                 incarnation: 5,
                 awaited: true,
+                random_secret: 8,
             },
             term: 6,
             attempt: 7,

@@ -37,6 +37,7 @@ impl Replicas {
         self.cluster.set_wanted(wanted);
         self.follow_meta()?;
         host.handle().cluster_rules().set_state_bytes_max(self.quotas().state_bytes);
+        host.handle().cluster_rules().set_level(self.cluster.level());
         Ok(())
     }
 

@@ -66,7 +66,7 @@ impl Replay {
             return &mut self.facts.random;
         }
         let Some(step) = &mut self.current_step else { return &mut self.facts.random };
-        let seed = self.repetition.origin.random_source(self.facts.id).seed();
+        let seed = self.facts.random_seed;
         step.random.get_or_insert_with(|| Box::new(Random::of_step(seed, &step.name, step.occurrence)))
     }
 }

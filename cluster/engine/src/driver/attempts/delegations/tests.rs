@@ -72,6 +72,7 @@ fn start(unique: u128, version: Option<&str>, form: Form) -> StartAttempt {
             failures: 0,
             incarnation: 1,
             awaited: false,
+            random_secret: 0,
         },
         term: 5,
         attempt: 2,
