@@ -22,7 +22,6 @@ impl Room {
         self.webhook = None;
         if paid.is_err() {
             self.guest = None;
-            cx.save().await?;
         }
         paid
     }

@@ -111,7 +111,6 @@ impl Order {
                 Ok(confirmation)
             }
             Err(error) => {
-                // This is journaled with the first compensation, which exists because the cart is not empty.
                 self.status = Status::Undone { reason: error.to_string() };
                 for step in done.into_iter().rev() {
                     step.undo(cx).await?;

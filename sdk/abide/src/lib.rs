@@ -89,7 +89,8 @@
 //! | a step returns [`StepError::terminal`] | The flow receives it, without a retry. |
 //! | a flow is cancelled | Its awaited operations return [`Terminal::cancelled`], and it may clean up. |
 //!
-//! A turn that returns an error changes nothing. A flow keeps its changes up to the last `.await`; see [`Flow::save`].
+//! A turn that returns an error changes nothing. Neither does a flow before its first `.await`. After that, its
+//! changes and messages commit with an error too, so it can undo its earlier changes.
 //!
 //! # Collections and limits
 //!

@@ -22,9 +22,13 @@
 //!     }
 //!
 //!     async fn pay_out(&mut self, cx: &mut Flow, amount: i64) -> Result<(), Terminal> {
-//!         self.balance -= amount;
 //!         cx.sleep(Duration::from_secs(30 * 24 * 60 * 60)).await?;
-//!         cx.run("pay", || async { Ok(()) }).await
+//!         self.balance -= amount;
+//!         let paid = cx.run("pay", || async { Ok(()) }).await;
+//!         if paid.is_err() {
+//!             self.balance += amount;
+//!         }
+//!         paid
 //!     }
 //! }
 //!
@@ -77,7 +81,6 @@
 //!
 //! **Cancellations.** [`cancel_at_every_await`] repeats a test and cancels a flow at each point where one waits.
 //! It also cancels each caller after its callee has committed. Use it to check that a saga undoes its work.
-//! A `dropped` line in the trace names the fields whose changes a returned error discarded.
 //!
 //! **Orders.** [`World::control`] carries out an [`OperatorOrder`], such as a pause, a kill or a restart.
 //!

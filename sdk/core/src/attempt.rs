@@ -426,6 +426,7 @@ impl Execution for Attempt {
             };
             let mut replay = self.replay.borrow_mut();
             if polled.is_pending() {
+                replay.note_await();
                 replay.settle();
             }
             if let Some(AttemptFailure { failure, next }) = replay.take_failure() {
@@ -551,19 +552,21 @@ impl Execution for Attempt {
     }
 }
 
-/// Ends the journal with the final state, Output and End. An error undoes the changes since the last operation; earlier
-/// changes became durable with that operation.
+/// Ends the journal with the final state, Output and End.
 fn finish(replay: &mut Replay, instance: &dyn Instance, result: HandlerResult) -> Progress {
     let result = bounded(format_args!("the result"), result);
-    if replay.is_exclusive() && (result.is_ok() || replay.missed_some()) {
+    let commits_state = result.is_ok() || replay.prepare_error();
+    if commits_state && replay.is_exclusive() {
         let _offer = replay.offer_seen();
         let state = capture_write(replay.is_replaying(), || instance.fields());
         if let Ok((fields, _)) = &state {
             replay.check_borrow(fields);
         }
-        replay.stage_state(state);
-    } else if replay.is_exclusive() {
-        replay.report_dropped(instance);
+        let is_refused =
+            result.is_err() && state.as_ref().is_ok_and(|(fields, report)| replay.has_refused(fields, report));
+        if !is_refused {
+            replay.stage_state(state);
+        }
     }
     if !replay.has_failed() {
         replay.end(result);

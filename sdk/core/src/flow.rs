@@ -57,9 +57,10 @@ pub use transaction::TransactionFuture;
 /// An operation starts when its method is called, except that [`Flow::run`] and calls start when first polled. Several
 /// operations can run concurrently, see [`Flow::join`] and [`Flow::race`].
 ///
-/// Changes of the object become durable with the next operation. Returning an error drops the changes since the last
-/// one; call [`Flow::save`] to keep them. A method with [`#[abide::helper]`](macro@crate::helper) commits in the same way.
-/// Changes inside a plain method or an `async` block commit only after it returns, and an error keeps all of them.
+/// Changes of the object become durable with the next `.await` and with the result, even if that is an error. Only an
+/// error before the first `.await` drops the changes and messages, as in a turn. A method with
+/// [`#[abide::helper]`](macro@crate::helper) commits in the same way. Changes inside a plain method or an `async` block
+/// commit only after it returns.
 ///
 /// In a shared flow (`&self`), `self` is the state from the start of the flow, even after a long wait. To get the
 /// current state, call a handler that reads it: `cx.object::<Self>(cx.key()).status().await`.
@@ -246,7 +247,7 @@ impl Flow {
         Step::new(Rc::clone(&self.replay), name, action)
     }
 
-    /// Makes the changes of the object durable, so that returning an error does not drop them. The journal shows a step
+    /// Makes the changes of the object durable, and returns an error if they are refused. The journal shows a step
     /// `save`. In a handler with `eager_steps`, the next step waits for the commit of all earlier ones.
     ///
     /// It also creates the object if all fields still have their default values. Other operations do not.
@@ -258,14 +259,15 @@ impl Flow {
     /// # extern crate abide_sdk as abide;
     /// # use abide::prelude::*;
     /// # #[object]
-    /// # struct Stock { reserved: u32 }
+    /// # struct Album { captions: Vec<String> }
     /// #[handlers]
-    /// impl Stock {
-    ///     async fn ship(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
-    ///         self.reserved += 1;
-    ///         if let Err(error) = cx.run("ship", || async { Ok(()) }).await {
-    ///             self.reserved -= 1;
-    ///             cx.save().await?;
+    /// impl Album {
+    ///     async fn add(&mut self, cx: &mut Flow, caption: String) -> Result<(), Terminal> {
+    ///         cx.run("upload", || async { Ok(()) }).await?;
+    ///         self.captions.push(caption);
+    ///         if let Err(error) = cx.save().await {
+    ///             self.captions.pop();
+    ///             cx.run("remove upload", || async { Ok(()) }).await?;
     ///             return Err(error);
     ///         }
     ///         Ok(())
@@ -278,7 +280,7 @@ impl Flow {
     /// [`Terminal`] if the flow is cancelled meanwhile. The changes are kept in that case too.
     ///
     /// [`Terminal`] with code 500 if a field or an entry would not load. Nothing is saved then, and the flow can correct
-    /// the value. Any other `.await` ends the flow with that error.
+    /// the value or return an error. Any other `.await` ends the flow with that error.
     /// The same holds, with code 413, if the state would grow past the cluster setting `state_bytes_max`, or the
     /// change exceeds a fixed size. [`crate::Map::revert`] and [`crate::Log::revert`] drop the changes of a collection.
     pub fn save(&self) -> impl Future<Output = Result<(), Terminal>> + use<> {

@@ -51,8 +51,8 @@
 //! that they started on, and [`KeptHandlers`] keeps earlier versions next to the current one. Stored state outlives its
 //! struct; [`macro@object`] lists the compatible changes.
 //!
-//! A turn that ends with `Err` changes nothing. A flow that ends with `Err` keeps the state it had at its last
-//! `.await`, where it was journaled; later changes are dropped unless it calls [`Flow::save`].
+//! A turn that ends with `Err` changes nothing, and neither does a flow that has not awaited anything. After its first
+//! `.await`, a flow commits its changes and messages with an `Err` too, so it can undo what it has committed before.
 //!
 //! State, arguments and step results are stored as JSON, which has no NaN and no infinity. Writing one fails with the
 //! name of the field. So does a value that does not decode. One that loads as another value, such as `Some(None)`, is

@@ -41,9 +41,6 @@ pub enum DeployRule {
 
 /// Receives events that the journal does not show.
 pub trait Observer {
-    /// A flow returned an error, which dropped its latest changes of `fields`.
-    fn dropped(&self, invocation: InvocationId, fields: &[String]);
-
     /// The code of a flow would break in a replay. `text` names the cause and the remedy.
     fn mistake(&self, _invocation: InvocationId, _text: &str) {}
 

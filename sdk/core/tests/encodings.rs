@@ -145,9 +145,9 @@ impl Logbook {
 }
 
 #[test]
-fn change_through_a_shared_reference_is_stored_up_to_the_last_await() {
+fn change_through_a_shared_reference_is_stored() {
     let mut world = World::new::<Logbook>("shout", json(()));
     world.state.insert("text".to_owned(), json("x".repeat(2_000)));
     assert_eq!(world.run(), Ended::Done);
-    assert_eq!(world.state["text"], json("X".repeat(2_000)));
+    assert_eq!(world.state["text"], json("X".repeat(2_000) + "!"));
 }

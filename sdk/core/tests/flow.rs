@@ -430,25 +430,28 @@ fn flow_with_every_operation_stores_its_results() {
 
 #[test]
 fn state_changes_are_journaled_before_the_operation_they_precede() {
-    let mut world = World::new::<Order>("fails_after_a_macro", Bytes::new());
-    assert_eq!((world.run(), world.field("total")), (Ended::Done, Some("1")));
-    let mut world = World::new::<Order>("fails_late", Bytes::new());
-    assert_eq!(world.run(), Ended::Done);
     // The first write also stores the defaults of the two other fields.
-    let entries = ["Input", "SetState", "SetState", "GetEagerState", "SetState", "Sleep", "SleepCompletion", "Output"];
-    assert_eq!(world.entries(), entries);
-    // The error drops changes made after the last `.await`.
-    assert_eq!(world.field("total"), Some("1"));
+    let before = ["Input", "SetState", "SetState", "GetEagerState", "SetState", "Sleep", "SleepCompletion"];
+    let entries = [&before[..], &["SetState", "Output"]].concat();
+    let mut world = World::new::<Order>("fails_after_a_macro", Bytes::new());
+    assert_eq!((world.run(), world.entries()), (Ended::Done, entries.clone()));
+    let mut world = World::new::<Order>("fails_late", Bytes::new());
+    assert_eq!((world.run(), world.entries()), (Ended::Done, entries));
+    assert_eq!(world.field("total"), Some("2"));
     let failure = world.outcome.unwrap().unwrap_err();
     assert_eq!((failure.code, failure.message.as_str()), (422, "nothing ordered"));
     let error = CallError::<OrderError>::from_failure(&failure);
     assert!(matches!(error, CallError::Domain(OrderError::Empty)));
 }
 
-/// A message that went out and the change beside it stand or fall together, wherever the code is written.
 #[test]
-fn error_keeps_what_operations_followed() {
-    for (handler, total) in [("fails_in_a_helper", "4"), ("fails_after_a_message", "5"), ("fails_after_a_step", "1")] {
+fn error_after_an_await_keeps_all_changes() {
+    for (handler, total) in [
+        ("fails_in_a_helper", "4"),
+        ("fails_after_a_message", "5"),
+        ("fails_after_a_step", "2"),
+        ("fails_after_the_time", "1"),
+    ] {
         let mut world = World::new::<Order>(handler, Bytes::new());
         assert_eq!(world.run(), Ended::Done);
         assert!(world.outcome.as_ref().unwrap().is_err());
@@ -457,15 +460,6 @@ fn error_keeps_what_operations_followed() {
     }
     let mut world = World::new::<Order>("lends_a_field", Bytes::new());
     assert_eq!((world.run(), world.field("total")), (Ended::Done, Some("1")));
-}
-
-/// `cx.now` is no wait, so it does not make a later change durable.
-#[test]
-fn error_undoes_what_followed_the_last_wait() {
-    let mut world = World::new::<Order>("fails_after_the_time", Bytes::new());
-    assert_eq!((world.run(), world.field("total")), (Ended::Done, None));
-    assert!(world.outcome.as_ref().unwrap().is_err());
-    survives_every_crash(|| World::new::<Order>("fails_after_the_time", Bytes::new()));
 }
 
 #[test]

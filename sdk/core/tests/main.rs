@@ -9,6 +9,7 @@ mod defaults;
 mod diagnostics;
 mod eager;
 mod encodings;
+mod failed_flows;
 mod flow;
 mod foreign;
 mod handlers;

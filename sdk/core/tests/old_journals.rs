@@ -303,9 +303,9 @@ fn omitted_change_at_the_end_of_a_journal_is_stored_at_the_same_await() {
 }
 
 #[test]
-fn omitted_change_before_a_streaming_step_lets_an_error_undo_later_changes() {
-    let world = replay_without_errors("stream_and_fail", Code::OUTPUT);
-    assert_eq!(world.field("mean").unwrap_or("0.0"), "0.0");
+fn omitted_change_before_a_streaming_step_lets_an_error_commit_later_changes() {
+    let world = replay_without_errors("stream_and_fail", Code::RUN);
+    assert_eq!([world.field("errors"), world.field("mean")], [Some("1"), Some("1.0")]);
 }
 
 fn drop_legacy(fields: &mut abide::service::Fields) {

@@ -30,7 +30,7 @@ pub(crate) struct HandlerMethod {
 }
 
 impl HandlerMethod {
-    /// Parses `method` if it is a handler, and rewrites the body of an exclusive flow.
+    /// Parses `method` if it is a handler, and rewrites the body of a flow.
     pub(crate) fn read(entity: &Ident, method: &mut ImplItemFn, may_be_helper: bool) -> Result<Option<Self>> {
         let options = HandlerArgs::take(&mut method.attrs)?;
         let Some(mut signature) = signature::read(method, options.is_some())? else { return Ok(None) };
@@ -38,6 +38,8 @@ impl HandlerMethod {
         let context_calls = outline::context_calls(method);
         if signature.shape == Shape::ExclusiveFlow {
             awaits::rewrite(&mut method.block, &awaits::BodyOwner::Handler);
+        } else if signature.is_flow() {
+            awaits::rewrite(&mut method.block, &awaits::BodyOwner::StatelessHandler);
         }
         if signature.is_flow() {
             // A flow is `async` by definition, also when it does not wait.

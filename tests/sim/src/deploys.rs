@@ -43,8 +43,6 @@ pub(crate) struct DeployRequests {
 struct BrokenRule(DeployRule);
 
 impl Observer for BrokenRule {
-    fn dropped(&self, _: InvocationId, _: &[String]) {}
-
     fn cancels_at(&self, _: AwaitPoint) -> bool {
         false
     }

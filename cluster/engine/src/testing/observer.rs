@@ -45,10 +45,6 @@ impl FlowObserver {
 }
 
 impl Observer for FlowObserver {
-    fn dropped(&self, invocation: InvocationId, fields: &[String]) {
-        self.shared.trace(|trace| trace.dropped(invocation, fields));
-    }
-
     fn mistake(&self, invocation: InvocationId, text: &str) {
         self.shared.trace(|trace| trace.mistake(invocation, text));
     }

@@ -146,13 +146,6 @@ impl Trace {
         self.line(&text);
     }
 
-    /// Notes the fields whose changes the error of a flow has discarded.
-    pub(super) fn dropped(&mut self, invocation: InvocationId, fields: &[String]) {
-        let target = self.target(&invocation.to_bytes());
-        let fields = short(&fields.join("`, `"));
-        self.line(&format!("dropped     {target} {invocation} changes of `{fields}`; `cx.save().await?` keeps them"));
-    }
-
     pub(super) fn mistake(&mut self, invocation: InvocationId, text: &str) {
         let target = self.target(&invocation.to_bytes());
         self.line(&format!("mistake     {target} {invocation} {text}"));

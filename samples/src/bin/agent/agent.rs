@@ -84,7 +84,6 @@ impl Agent {
         self.approval = None;
         if let Err(error) = &result {
             self.events.push(if error.is_cancelled() { Event::Stopped } else { Event::Failed(error.message.clone()) });
-            cx.save().await?;
         }
         result
     }

@@ -36,7 +36,7 @@ impl Kiln {
         self.heat = 1.0;
         self.phase = "saved".to_owned();
         cx.save().await?;
-        self.phase = "dropped".to_owned();
+        self.phase = "cracked".to_owned();
         refusal
     }
 
@@ -80,9 +80,9 @@ async fn nested_generic_helper_commits_at_each_await(world: World) {
 }
 
 #[abide::test(bind(Kiln), crash_at_every_commit)]
-async fn save_in_a_helper_returns_refusals_and_survives_an_error(world: World) {
+async fn save_in_a_helper_returns_refusals_and_an_error_keeps_later_changes(world: World) {
     assert_eq!(world.client().object::<Kiln>("a").crack().await.unwrap_err().code(), 500);
-    assert_eq!(world.state::<Kiln>("a").phase, "saved");
+    assert_eq!(world.state::<Kiln>("a").phase, "cracked");
 }
 
 #[abide::test(bind(Kiln))]

@@ -90,13 +90,7 @@ impl Store {
                 _ => {}
             }
         }
-        cx.save().await?;
-        if fails {
-            self.map.clear();
-            self.log.push(0);
-            return Err(Terminal::new(400, "undone"));
-        }
-        Ok(results)
+        if fails { Err(Terminal::new(400, "undone")) } else { Ok(results) }
     }
 
     fn read(&self, _cx: &Read) -> Value {
@@ -190,7 +184,8 @@ async fn compare(world: World, seed: u64, calls: usize) {
             if fails { Err(true) } else { Ok(expected) },
             "{ops:?}"
         );
-        if is_flow || !fails {
+        // A flow first awaits after its second operation.
+        if !fails || is_flow && ops.len() > 1 {
             model = after;
         }
         match rng.u8(..8) {

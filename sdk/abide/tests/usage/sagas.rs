@@ -42,15 +42,12 @@ impl Stock {
         self.deliver(cx).await
     }
 
-    async fn sell(&mut self, cx: &mut Flow, (pays, saves): (bool, bool)) -> Result<(), Terminal> {
+    async fn sell(&mut self, cx: &mut Flow, (pays, undoes): (bool, bool)) -> Result<(), Terminal> {
         self.reserved += 1;
         let paid =
             cx.run("pay", || async { if pays { Ok(()) } else { Err(StepError::terminal(402, "declined")) } }).await;
-        if paid.is_err() {
+        if paid.is_err() && undoes {
             self.reserved -= 1;
-            if saves {
-                cx.save().await?;
-            }
         }
         paid
     }
@@ -62,18 +59,9 @@ impl Stock {
 }
 
 #[abide::test(bind(Stock), crash_at_every_commit, cancel_at_every_await)]
-async fn undo_with_save_survives_the_error(world: World) {
+async fn undo_survives_the_error(world: World) {
     world.client().object::<Stock>("a").sell((false, true)).await.unwrap_err();
     assert_eq!(world.state::<Stock>("a").reserved, 0);
-    assert!(!world.trace().contains("dropped"));
-}
-
-#[abide::test(bind(Stock))]
-async fn undo_without_save_shows_in_the_trace(world: World) {
-    world.client().object::<Stock>("a").sell((false, false)).await.unwrap_err();
-    let trace = world.trace();
-    let line = trace.lines().find(|line| line.contains("dropped")).unwrap();
-    assert!(line.contains("Stock/a/sell") && line.contains("changes of `reserved`;"), "{line}");
 }
 
 #[test]
@@ -92,7 +80,7 @@ fn cancel_at_every_await_reaches_each_await() {
 }
 
 #[test]
-fn cancel_at_every_await_finds_a_lost_undo() {
+fn cancel_at_every_await_finds_a_missing_undo() {
     let test = async |world: World| {
         let sold = world.client().object::<Stock>("a").sell((true, false)).await;
         assert_eq!(world.state::<Stock>("a").reserved, u8::from(sold.is_ok()));

@@ -8,7 +8,7 @@ use super::replay::{ObjectAddress, Replay};
 use crate::entity::Entity;
 use crate::json::ValueType;
 use crate::polling::{self, PolledFlow, is_in_step};
-use crate::state::capture::{capture, capture_write, save};
+use crate::state::capture::{capture_write, save};
 
 thread_local! {
     /// The position of the last taken result in the order of reveals.
@@ -49,6 +49,7 @@ pub enum AwaitOperand {
 /// Like [`at_await`], in a handler or the named `helper`. Returns whether the attempt has taken the state.
 pub fn hand_over<T: Entity>(entity: &T, operand: AwaitOperand, helper: Option<&str>) -> bool {
     let Some(replay) = current() else { return false };
+    replay.borrow_mut().note_await();
     if helper.is_some() && (is_in_step() || !replay.borrow().writes_object(ObjectAddress::of(entity))) {
         return false;
     }
@@ -69,8 +70,20 @@ pub fn hand_over<T: Entity>(entity: &T, operand: AwaitOperand, helper: Option<&s
     }
     replay.settle();
     replay.end_commit();
-    replay.saw_all();
     true
+}
+
+/// Records an `.await` of a shared flow or a service, and returns its operand. A later error commits the messages.
+#[inline]
+pub fn awaited<F>(operand: F) -> F {
+    note_await();
+    operand
+}
+
+fn note_await() {
+    if let Some(replay) = current() {
+        replay.borrow_mut().note_await();
+    }
 }
 
 /// Marks an `.await` whose operand borrows the object, until it is dropped.
@@ -105,25 +118,6 @@ pub(crate) fn current() -> Option<Rc<RefCell<Replay>>> {
 /// Returns the current attempt, unless this thread runs a step or no flow.
 pub(crate) fn journaling() -> Option<Rc<RefCell<Replay>>> {
     current().filter(|_| !is_in_step())
-}
-
-/// Marks the end of an `.await` that did not change the object. An error may undo changes made after this point.
-pub fn after_await() {
-    if let Some(replay) = current() {
-        replay.borrow_mut().saw_all();
-    }
-}
-
-/// Like [`after_await`], for a streaming step. The step borrows a field, so the state was seen before the operand was
-/// evaluated. Changes by the step's arguments precede the step, so an error must not undo them.
-pub fn after_streaming<T: Entity>(entity: &T) {
-    let Some(replay) = current() else { return };
-    let _offer = replay.borrow().offer_seen();
-    let Ok((fields, report)) = capture(false, || save(entity)) else { return };
-    let mut replay = replay.borrow_mut();
-    if replay.has_seen(&fields) && !report.collections.iter().any(|collection| collection.lock().is_due()) {
-        replay.saw_all();
-    }
 }
 
 /// Records that the code took the result at position `order`.

@@ -29,7 +29,7 @@ use crate::warned::WarnedSubjects;
 /// An ordered map that stores each entry in a row of its own, for use as a field of an object or workflow.
 ///
 /// A handler reads only the entries that it uses and writes only those that it changes, so its cost does not grow with
-/// the map. Changes commit with the other fields, and an error drops them.
+/// the map. Changes commit with the other fields, or are dropped with them.
 ///
 /// ```
 /// # extern crate abide_sdk as abide;

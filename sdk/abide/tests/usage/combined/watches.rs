@@ -47,10 +47,11 @@ async fn watch_of_a_map_after_any_end_of_a_flow_shows_only_kept_entries(world: W
         assert_eq!(books.next().await.unwrap().unwrap(), [1]);
         ending.interrupt(&world, id).await;
         let next = tokio::time::timeout(HOUR, books.next()).await.ok().map(|books| books.unwrap().unwrap());
-        assert_eq!(next, (ending == Ending::Success).then(|| vec![1, 2]), "{ending:?}");
+        let has_returned = matches!(ending, Ending::Success | Ending::Error);
+        assert_eq!(next, has_returned.then(|| vec![1, 2]), "{ending:?}");
 
         shelf.put((3, 1)).await.unwrap();
-        let expected = if ending == Ending::Success { vec![1, 2, 3] } else { vec![1, 3] };
+        let expected = if has_returned { vec![1, 2, 3] } else { vec![1, 3] };
         assert_eq!(books.next().await.unwrap().unwrap(), expected, "{ending:?}");
     }
 }

@@ -76,11 +76,11 @@ async fn events(world: &World, key: &str) -> Vec<Event> {
 }
 
 #[abide::test(bind(Chat))]
-async fn error_after_a_streaming_step_drops_only_later_changes(world: World) {
+async fn error_after_a_streaming_step_keeps_later_changes(world: World) {
     for (key, has_timeout) in [("plain", false), ("timeout", true)] {
         world.client().object::<Chat>(key).refuse(has_timeout).await.unwrap_err();
-        assert_eq!(world.state::<Chat>(key).topic, "before", "{key}");
-        assert_eq!(events(&world, key).await, [Word(0)], "{key}");
+        assert_eq!(world.state::<Chat>(key).topic, "after", "{key}");
+        assert_eq!(events(&world, key).await, [Word(0), Note], "{key}");
     }
 }
 

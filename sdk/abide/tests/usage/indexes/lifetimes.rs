@@ -42,7 +42,7 @@ async fn index_after_any_end_of_a_flow_has_the_kept_state(world: World) {
         ending.interrupt(&world, id).await;
         world.advance(MINUTE * 2).await;
         let hits = client.find(Task::by_stage()).await.unwrap().hits;
-        let kept = if ending == Ending::Success { 2 } else { 1 };
+        let kept = if matches!(ending, Ending::Success | Ending::Error) { 2 } else { 1 };
         assert_eq!(Vec::from_iter(hits.iter().map(|hit| hit.values)), [(Stage::Open, kept)], "{ending:?}");
     }
 }

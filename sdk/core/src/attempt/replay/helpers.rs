@@ -127,6 +127,6 @@ impl Replay {
     }
 }
 
-fn is_part_of_write(code: Code) -> bool {
+pub(super) fn is_part_of_write(code: Code) -> bool {
     matches!(code, Code::WRITE_ENTRIES | Code::GET_EAGER_STATE | Code::SET_STATE | Code::CLEAR_STATE)
 }

@@ -76,6 +76,11 @@ impl Outgoing {
         std::mem::take(&mut self.staged)
     }
 
+    /// Drops the staged commands, apart from the values of `cx.now`, which a replay needs to compute the same result.
+    pub(super) fn drop_staged_effects(&mut self) {
+        self.staged.retain(|message| matches!(message.code, Code::RUN | Code::PROPOSE_RUN_COMPLETION));
+    }
+
     /// Makes the sleep with this completion id end at `time`. Returns `false` if it has been flushed.
     pub(super) fn move_sleep(&mut self, completion: u32, time: Millis) -> bool {
         for message in self.emitted.iter_mut().chain(&mut self.staged).rev() {

@@ -1,5 +1,6 @@
 //! Tracks a flow's view of its object: the initial state and the changes since.
 
+mod errors;
 mod saves;
 pub(super) mod writes;
 
@@ -28,6 +29,7 @@ use crate::state::read_back::is_same_state;
 use crate::state::reuse::{JsonOffer, warn_of_size};
 use crate::state::upgrade::{LoadedStruct, StateUpgrade, WriterForm};
 use crate::state::writer::StateWriter;
+use errors::RefusedState;
 use saves::SavePhase;
 use writes::{RecordedWrite, ReplayedState, changed_fields};
 
@@ -42,8 +44,10 @@ pub(super) struct StateTracker {
     seen: Fields,
     /// The findings in `seen`.
     seen_report: StateReport,
-    /// The position of the code when the state was seen last.
-    seen_at: CodePosition,
+    /// Whether the code has reached an `.await`. Every replay finds the same value.
+    has_awaited: bool,
+    /// The state that `cx.save()` has refused, until another one is staged.
+    refused: Option<Box<RefusedState>>,
     /// The struct of an exclusive flow.
     code: Option<StateCode>,
     /// Created for the first change that the journal does not have.
@@ -172,18 +176,7 @@ impl StateTracker {
     }
 }
 
-/// The numbers of commands and operations that the code has issued.
-#[derive(Default, PartialEq)]
-struct CodePosition {
-    commands: u64,
-    operations: u64,
-}
-
 impl Replay {
-    fn code_position(&self) -> CodePosition {
-        CodePosition { commands: self.outgoing.staged_count(), operations: self.ops.begun() }
-    }
-
     /// Returns the state at the start of the first attempt.
     pub(in crate::attempt) fn initial_state(&self) -> &Fields {
         &self.state.stored
@@ -242,6 +235,7 @@ impl Replay {
     /// Stages the changes since the state was last seen, before everything else that is staged.
     pub(in crate::attempt) fn stage_state(&mut self, state: Result<(Fields, StateReport), StateError>) {
         self.state.save = SavePhase::Idle;
+        self.state.refused = None;
         let (mut fields, mut report) = match state {
             Ok(state) => state,
             Err(error) => return self.fail(Failure::new(u32::from(STATE_MISMATCH.0), error.to_string()), None),
@@ -449,38 +443,10 @@ impl Replay {
         }
     }
 
-    /// Reports to the test world the changes of `instance` that an error drops.
-    pub(in crate::attempt) fn report_dropped(&self, instance: &dyn Instance) {
-        let Some(observer) = self.observation.observer() else { return };
-        let Ok((fields, report)) = capture(true, || instance.fields()) else { return };
-        let dropped = Vec::from_iter(changed_fields(&self.state.seen, &fields, report.sets.as_ref()));
-        if !dropped.is_empty() {
-            observer.dropped(self.facts.id, &dropped);
-        }
-    }
-
     /// Lets the next save reuse the JSON of unchanged fields.
     #[inline]
     pub(in crate::attempt) fn offer_seen(&self) -> Option<JsonOffer> {
         if self.state.seen_report.has_large_field { JsonOffer::new(&self.state.seen) } else { None }
-    }
-
-    /// Returns whether the struct had these `fields` when it was last seen.
-    pub(in crate::attempt) fn has_seen(&self, fields: &Fields) -> bool {
-        let mut seen = self.state.seen.clone();
-        seen.extend(self.state.seen_report.unrecorded.clone());
-        seen == *fields
-    }
-
-    /// Records that `seen` is the state as of the latest operation.
-    pub(in crate::attempt) fn saw_all(&mut self) {
-        self.state.seen_at = self.code_position();
-    }
-
-    /// Returns whether an operation began since the state was last seen. If so, changes before and after it are
-    /// indistinguishable.
-    pub(in crate::attempt) fn missed_some(&self) -> bool {
-        self.state.seen_at != self.code_position()
     }
 
     /// Journals the whole state before the first command of a shared flow.

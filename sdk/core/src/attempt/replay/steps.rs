@@ -226,14 +226,9 @@ impl Replay {
             return value.content;
         }
         let value = value(self);
-        let saw_all = !self.missed_some();
         self.stage(run_message(completion, name));
         self.stage(proposal(completion, 0, Ok(value.clone())));
         self.outgoing.close_window();
-        if saw_all {
-            // The value is not visible outside the flow, so an error may still undo the changes before and after it.
-            self.saw_all();
-        }
         value
     }
 

@@ -5,7 +5,7 @@ use abide_model::error::TOO_LARGE;
 use abide_model::limits::{APPEND_HEAD_BYTES_MAX, COMMAND_BYTES_MAX, STATE_VALUE_BYTES_MAX};
 use abide_model::protocol::{Code, Failure, RawMessage};
 
-use super::StateTracker;
+use super::{RefusedState, StateTracker};
 use crate::attempt::replay::Replay;
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::fields::{Fields, StateError};
@@ -115,6 +115,7 @@ impl Replay {
         match refusal {
             Some(failure) => {
                 self.state.save = SavePhase::Refused(failure);
+                self.state.refused = state.ok().map(|(fields, report)| Box::new(RefusedState::new(&fields, &report)));
                 self.state.saves = self.state.saves.saturating_sub(1);
             }
             None => self.stage_state(state),
