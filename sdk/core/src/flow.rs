@@ -253,7 +253,7 @@ impl Flow {
     /// It also creates the object if all fields still have their default values. Other operations do not.
     ///
     /// Await it in a handler or a [helper](macro@crate::helper). It cannot save the changes of a plain method or an
-    /// `async` block.
+    /// `async` block. If such code waits again after the save, the flow pauses until that code is a helper.
     ///
     /// ```
     /// # extern crate abide_sdk as abide;

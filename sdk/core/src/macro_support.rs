@@ -17,7 +17,9 @@ use serde::de::DeserializeOwned;
 pub use self::indexes::{EmptyStates, StoredIndexOptions, define_index};
 pub use self::type_of::{Decodable, NotDecodable, NotRecodable, Recodable, TypeOf};
 pub use crate::access::AccessRequest;
-pub use crate::attempt::scope::{AwaitOperand, BorrowGuard, at_await, awaited, begin_borrow, hand_over};
+pub use crate::attempt::scope::{
+    AwaitOperand, BorrowGuard, HelperGuard, at_await, awaited, begin_borrow, enter_helper, hand_over,
+};
 pub use crate::calls::{Callable, Caller, InsideCaller, Request};
 pub use crate::collection::page::{answer_page, as_stream};
 pub use crate::descriptor::{HandlerDescriptor, HandlerResult, Kind, Options, Rate};

@@ -21,5 +21,6 @@ mod old_journals;
 mod random;
 mod settled;
 mod stored;
+mod unsaved;
 mod versions;
 mod workflow;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use proc_macro2::{TokenStream, TokenTree};
 use quote::ToTokens as _;
 use syn::ext::IdentExt as _;
-use syn::{Error, ImplItemFn, ItemImpl, Result, Type};
+use syn::{Error, ImplItemFn, ItemImpl, Result, Type, parse_quote};
 
 use crate::awaits::{self, BodyOwner};
 
@@ -21,6 +21,10 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     };
     if receiver.mutability.is_some() {
         awaits::rewrite(&mut method.block, &BodyOwner::Helper { name: method.sig.ident.unraw().to_string() });
+    }
+    if method.sig.asyncness.is_some() {
+        let guard = parse_quote!(let __abide_helper = ::abide::__private::macro_support::enter_helper(););
+        method.block.stmts.insert(0, guard);
     }
     Ok(method.into_token_stream())
 }

@@ -86,6 +86,7 @@ pub use retries::RetryReport;
 use retries::RetrySchedule;
 pub(crate) use shared::entries_gone;
 pub use state::MIGRATION_ENTRY;
+pub(super) use state::ObjectHolder;
 use state::StateTracker;
 pub(crate) use step_code::StepExecution;
 use step_code::StepOccurrences;
@@ -529,6 +530,7 @@ impl Replay {
         if self.object_borrow.is_some() {
             self.check_wait_in_borrow(id);
         }
+        self.check_unseen_save(id);
         self.note_rival(id);
         let (order, result) = self.ops.poll(id, waker)?;
         self.mistakes.is_at_rest = false;

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use super::replay::{ObjectAddress, Replay};
+use super::replay::{ObjectAddress, ObjectHolder, Replay};
 use crate::entity::Entity;
 use crate::json::ValueType;
 use crate::polling::{self, PolledFlow, is_in_step};
@@ -57,6 +57,7 @@ pub fn hand_over<T: Entity>(entity: &T, operand: AwaitOperand, helper: Option<&s
     let _offer = replay.borrow().offer_seen();
     let state = capture_write(replaying, || save(entity));
     let mut replay = replay.borrow_mut();
+    replay.forget_unseen_save();
     if let Ok((fields, report)) = &state {
         replay.check_borrow(fields);
         if helper.is_some_and(|helper| !replay.commits_in_helper(helper, fields, report)) {
@@ -90,21 +91,48 @@ fn note_await() {
 #[derive(Debug)]
 pub struct BorrowGuard {
     later_fields: Option<&'static [&'static str]>,
+    outer: Option<ObjectHolder>,
 }
 
 /// Records that `borrower` holds the object. The caller may change `later_fields` afterwards, or any field with `None`.
 #[must_use]
 pub fn begin_borrow(borrower: Option<&'static str>, later_fields: Option<&'static [&'static str]>) -> BorrowGuard {
-    if let Some((replay, borrower)) = journaling().zip(borrower) {
-        replay.borrow_mut().begin_borrow(borrower);
+    let Some(replay) = journaling() else { return BorrowGuard { later_fields, outer: None } };
+    let mut replay = replay.borrow_mut();
+    if let Some(borrower) = borrower {
+        replay.begin_borrow(borrower);
     }
-    BorrowGuard { later_fields }
+    BorrowGuard { later_fields, outer: replay.replace_holder(borrower.map(ObjectHolder::new)) }
 }
 
 impl Drop for BorrowGuard {
     fn drop(&mut self) {
         if let Some(replay) = current() {
-            replay.borrow_mut().end_borrow(self.later_fields);
+            let mut replay = replay.borrow_mut();
+            replay.end_borrow(self.later_fields);
+            replay.replace_holder(self.outer);
+        }
+    }
+}
+
+/// Marks the body of an `async` helper, until it is dropped.
+#[derive(Debug)]
+pub struct HelperGuard {
+    is_counted: bool,
+}
+
+/// Distinguishes a helper from a plain method, which look alike to their caller.
+#[must_use]
+pub fn enter_helper() -> HelperGuard {
+    HelperGuard { is_counted: journaling().is_some_and(|replay| replay.borrow_mut().enter_helper()) }
+}
+
+impl Drop for HelperGuard {
+    fn drop(&mut self) {
+        if self.is_counted
+            && let Some(replay) = current()
+        {
+            replay.borrow_mut().leave_helper();
         }
     }
 }

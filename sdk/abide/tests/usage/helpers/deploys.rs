@@ -36,7 +36,7 @@ macro_rules! build {
                     self.is_open = true;
                     self.$ask(cx).await?;
                     self.notes.push(self.asked);
-                    cx.save().await?;
+                    cx.run("note", || async { Ok(()) }).await?;
                     self.$ask(cx).await?;
                     self.notes.push(self.asked);
                     self.$ask(cx).await?;

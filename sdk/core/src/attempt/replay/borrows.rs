@@ -1,12 +1,11 @@
 //! Reports a plain method or an `async` block that waits while it cannot commit its changes.
 //!
 //! Steps and calls end soon, so a change counts only around a *long wait*: a signal, awakeable, promise or sleep.
-//! The attempt cannot read an object that such code borrows, so it uses three kinds of evidence:
+//! The attempt cannot read an object that such code borrows, so it uses two kinds of evidence:
 //!
 //! | evidence | time of the report |
 //! |---|---|
 //! | A collection has changes. The attempt shares its handle. | the long wait |
-//! | The code has called `cx.save()`. | its next operation |
 //! | A field has changed, and the callers do not name it afterwards. | the next `.await` that sees the state |
 //!
 //! A helper passes the state before it waits, which ends the borrow without a report.
@@ -21,21 +20,14 @@ pub(super) struct ObjectBorrow {
     borrower: &'static str,
     has_waited_long: bool,
     has_returned: bool,
-    /// The operation of the borrower's latest `cx.save()`.
-    save: Option<OpId>,
     /// The fields that its callers may have changed since it returned.
     later_fields: Vec<&'static str>,
 }
 
 impl Replay {
     pub(in crate::attempt) fn begin_borrow(&mut self, borrower: &'static str) {
-        self.object_borrow = Some(ObjectBorrow {
-            borrower,
-            has_waited_long: false,
-            has_returned: false,
-            save: None,
-            later_fields: Vec::new(),
-        });
+        self.object_borrow =
+            Some(ObjectBorrow { borrower, has_waited_long: false, has_returned: false, later_fields: Vec::new() });
     }
 
     /// Records the return to one caller, which may change any field if `later_fields` is `None`.
@@ -49,28 +41,15 @@ impl Replay {
         }
     }
 
-    pub(super) fn note_save_in_borrow(&mut self) {
-        if let Some(borrow) = &mut self.object_borrow {
-            borrow.save = Some(self.ops.begun());
-        }
-    }
-
     pub(super) fn check_wait_in_borrow(&mut self, op: OpId) {
         let Some(borrow) = self.object_borrow.as_mut().filter(|borrow| !borrow.has_returned) else { return };
         let is_long = self.ops.is_long_wait(op);
         borrow.has_waited_long |= is_long;
         let borrower = borrow.borrower;
         let changed = self.state.collections().iter().map(CollectionHandle::lock).find(|it| is_long && it.is_due());
-        let changed = changed.and_then(|state| state.field.clone());
-        // A save between eager steps has a purpose without any change.
-        let is_barrier = self.outgoing.has_eager_steps() && !self.ops.has_outstanding();
-        let mistake = match changed {
-            Some(field) => FlowMistake::ChangeInBorrow { borrower, field },
-            None if !is_barrier && borrow.save.is_some_and(|save| save != op) => FlowMistake::SaveInBorrow { borrower },
-            None => return,
-        };
+        let Some(field) = changed.and_then(|state| state.field.clone()) else { return };
         self.object_borrow = None;
-        self.report(mistake);
+        self.report(FlowMistake::ChangeInBorrow { borrower, field });
     }
 
     /// Reports a change in `fields` that only the latest borrower can have made.

@@ -1,6 +1,7 @@
 //! Detects code that works in one attempt and would break in a replay, or that cannot commit its changes.
 //!
-//! A mistake is only reported. The flow continues, because it succeeds if it is never replayed.
+//! A mistake is reported. The flow continues, because it succeeds if it is never replayed. A save that saves
+//! nothing also pauses it.
 
 use std::rc::Rc;
 

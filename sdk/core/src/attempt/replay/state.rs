@@ -2,6 +2,7 @@
 
 mod errors;
 mod saves;
+mod unsaved;
 pub(super) mod writes;
 
 use std::collections::BTreeSet;
@@ -31,6 +32,7 @@ use crate::state::upgrade::{LoadedStruct, StateUpgrade, WriterForm};
 use crate::state::writer::StateWriter;
 use errors::RefusedState;
 use saves::SavePhase;
+pub(crate) use unsaved::ObjectHolder;
 use writes::{RecordedWrite, ReplayedState, changed_fields};
 
 /// The name of a journal entry that stores a value from `migrate` or an alias.
@@ -63,6 +65,9 @@ pub(super) struct StateTracker {
     /// The NaN and infinities in the struct as it was loaded.
     non_finite: NonFiniteFields,
     save: SavePhase,
+    holder: Option<ObjectHolder>,
+    /// Whether a save in a borrow pauses this flow. The first such save decides.
+    checks_saves: Option<bool>,
     bytes_max: Option<u64>,
 }
 

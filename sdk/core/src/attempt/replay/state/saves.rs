@@ -92,7 +92,7 @@ impl Replay {
     pub(crate) fn begin_save(&mut self) {
         self.state.save = SavePhase::Begun;
         self.state.saves = self.state.saves.saturating_add(1);
-        self.note_save_in_borrow();
+        self.note_unseen_save();
     }
 
     pub(in crate::attempt) fn is_saving(&self) -> bool {
