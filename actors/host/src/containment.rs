@@ -94,6 +94,7 @@ struct ContainmentInner {
     /// Set while a watchdog runs. A simulation has none, and starts no threads.
     is_watched: AtomicBool,
     is_crowded: AtomicBool,
+    has_queued_flows: AtomicBool,
     abandoned: AtomicU64,
 }
 
@@ -163,6 +164,15 @@ impl Containment {
 
     pub(crate) fn is_crowded(&self) -> bool {
         self.0.is_crowded.load(Ordering::Relaxed)
+    }
+
+    /// Records whether flows wait for a slot of the node or of any concurrency limit.
+    pub fn set_queued_flows(&self, has_queued_flows: bool) {
+        self.0.has_queued_flows.store(has_queued_flows, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_queued_flows(&self) -> bool {
+        self.0.has_queued_flows.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_watched(&self) -> bool {

@@ -2,10 +2,12 @@
 //! notifications.
 //!
 //! An attempt ends when its flow finishes, fails or is aborted. An attempt that stays idle is suspended, and the
-//! machine starts a new one when an awaited result arrives.
+//! machine starts a new one when an awaited result arrives. One that waits for Tokio stays until other flows need its
+//! slot or its memory.
 
 mod alarm;
 mod drive;
+mod foreign;
 mod halt;
 mod idle;
 mod lease;

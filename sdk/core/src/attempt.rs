@@ -276,6 +276,16 @@ pub trait Execution {
         None
     }
 
+    /// Returns whether the latest [`Execution::poll_before_suspension`] could not rule out a foreign future.
+    #[doc(hidden)]
+    fn may_poll_foreign_future(&self) -> bool {
+        false
+    }
+
+    /// Reports a foreign future that the host has found.
+    #[doc(hidden)]
+    fn report_foreign_future(&mut self) {}
+
     /// Takes the retries of steps, after the attempt has failed or was salvaged.
     #[doc(hidden)]
     fn take_retries(&mut self) -> Option<RetryReport> {
@@ -486,6 +496,14 @@ impl Execution for Attempt {
 
     fn poll_before_suspension(&mut self, cx: &mut Context<'_>) -> Option<Progress> {
         Some(self.poll_for_foreign_futures(cx.waker()))
+    }
+
+    fn may_poll_foreign_future(&self) -> bool {
+        self.replay.borrow().may_poll_foreign_future()
+    }
+
+    fn report_foreign_future(&mut self) {
+        self.replay.borrow_mut().report_foreign_future();
     }
 
     fn take_mistake(&mut self) -> Option<String> {

@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use abide_model::command::{Append, AttemptFailed, Body, FlowMessage, HandlerForm, Next, Outcome, OutcomeKind};
@@ -20,6 +20,7 @@ use abide_sdk::host::{MIGRATION_ENTRY, Progress, RetryReport, STEP_FAILURES_META
 use bytes::Bytes;
 
 use super::alarm::RetryAlarm;
+use super::foreign::{ForeignWait, TokioProbe};
 use super::halt::{Halt, HaltStep};
 use super::idle::IdleTimer;
 use super::parts::parts;
@@ -176,6 +177,7 @@ impl<P: Port> AttemptTask<P> {
             IdleTimer::new(self.env.settings.suspend_after, self.weight.as_ref().and_then(Weight::contention));
         let mut halt = Halt::default();
         let mut review = ReviewTimer::default();
+        let mut probe = TokioProbe::default();
         loop {
             let alive = || slot.is_alive();
             let mut silence = SilenceWatch::default();
@@ -188,7 +190,7 @@ impl<P: Port> AttemptTask<P> {
                 }
                 // Other handlers run on this thread between two polls.
                 let _ = take_caller_read();
-                let polled = poll(slot, &self.env, &mut idle_timer, &mut halt, &mut review, cx);
+                let polled = poll(slot, &self.env, &mut idle_timer, &mut halt, &mut review, &mut probe, cx);
                 if let Some(owner) = self.owner.as_mut().filter(|_| take_caller_read()) {
                     owner.note_caller_read();
                 }
@@ -576,6 +578,7 @@ fn poll<P: Port>(
     idle_timer: &mut IdleTimer,
     halt: &mut Halt,
     review: &mut ReviewTimer,
+    probe: &mut TokioProbe,
     cx: &mut Context<'_>,
 ) -> Poll<PollOutcome> {
     let containment = &env.settings.containment;
@@ -584,6 +587,7 @@ fn poll<P: Port>(
     }
     let mut attempt = slot.attempt.borrow_mut();
     let Some(attempt) = attempt.as_mut() else { return Poll::Ready(PollOutcome::Gone) };
+    let mut finding = ready!(probe.poll_finding());
     let step = halt.poll(containment.holds().find_lasting(|| slot.site()), cx);
     let events = match step {
         HaltStep::Run => std::mem::take(&mut *slot.events.borrow_mut()),
@@ -595,6 +599,7 @@ fn poll<P: Port>(
     }
     if !events.is_empty() {
         idle_timer.restart();
+        finding = None;
     }
     let _entered = marker::enter(slot.site(), CodePhase::Flow);
     let may_postpone = slot.drain_mode.get().is_some() || containment.step_times().is_stopping();
@@ -619,9 +624,23 @@ fn poll<P: Port>(
         review.arm(is_review_due, cx);
     }
     let is_waiting = matches!(&progress, Ok(Progress::Pending { messages, waiting: Some(_) }) if messages.is_empty());
-    let is_idle = is_waiting && !halt.has_begun() && idle_timer.poll(containment, cx).is_ready();
+    let mut is_idle =
+        is_waiting && !halt.has_begun() && (finding.is_some() || idle_timer.poll(containment, cx).is_ready());
     if is_idle && let Some(latest) = catch(|| attempt.poll_before_suspension(cx)).transpose() {
         progress = latest;
+    }
+    if is_idle && progress.is_ok() && attempt.may_poll_foreign_future() {
+        match finding {
+            None => {
+                progress = probe.begin(cx.waker(), |cx| catch(|| attempt.poll(cx)));
+                is_idle = false;
+            }
+            Some(ForeignWait::Tokio) => {
+                attempt.report_foreign_future();
+                is_idle = !keep(env, slot, idle_timer, cx);
+            }
+            Some(ForeignWait::Absent) => {}
+        }
     }
     while let Some(mistake) = attempt.take_mistake() {
         log_mistake(env, slot, &mistake);
@@ -653,6 +672,24 @@ fn poll<P: Port>(
             Poll::Ready(PollOutcome::Failed { messages, failure, next })
         }
     }
+}
+
+/// Keeps an idle flow that waits for Tokio, unless other flows need its slot or its memory. Returns whether it does.
+#[cold]
+fn keep<P: Port>(env: &Env<P>, slot: &AttemptSlot, idle_timer: &mut IdleTimer, cx: &Context<'_>) -> bool {
+    let has_concurrency_limit = env.service(&slot.target.service).is_some_and(|service| {
+        let handler = service.handler_index(&slot.target.handler);
+        handler.is_some_and(|handler| service.options(handler).concurrency.is_some())
+    });
+    let is_kept = idle_timer.extend(&env.settings.containment, has_concurrency_limit);
+    if is_kept {
+        cx.waker().wake_by_ref();
+    } else {
+        let mistake = "the flow is suspended because other flows need room, so its Tokio timeout, if it has one, will \
+                       not fire: use `cx.timeout`";
+        log_mistake(env, slot, mistake);
+    }
+    is_kept
 }
 
 /// Mistakes have their own budget, so they never hide the handler's failures.

@@ -20,6 +20,8 @@ pub(super) struct IdleTimer {
     timer: Option<Pin<Box<Sleep>>>,
     /// The start of the current wait.
     since: Option<Instant>,
+    /// The time by which [`IdleTimer::extend`] has lengthened the current wait.
+    extension: Duration,
     /// Set while other flows wait for memory. `None` if the memory of this attempt is not counted.
     contended: Option<Arc<AtomicBool>>,
     /// The next check of `contended`. A restart keeps it, so a flow that wakes often also suspends.
@@ -28,12 +30,27 @@ pub(super) struct IdleTimer {
 
 impl IdleTimer {
     pub(super) fn new(limit: Duration, contended: Option<Arc<AtomicBool>>) -> Self {
-        Self { limit, timer: None, since: None, contended, check: None }
+        Self { limit, timer: None, since: None, extension: Duration::ZERO, contended, check: None }
     }
 
     /// Restarts the wait at the next poll.
     pub(super) fn restart(&mut self) {
         self.since = None;
+        self.extension = Duration::ZERO;
+    }
+
+    /// Keeps an idle attempt for a while, unless other flows need its memory or its slot. Returns whether it does. The
+    /// wait continues at the next poll.
+    pub(super) fn extend(&mut self, containment: &Containment, has_concurrency_limit: bool) -> bool {
+        let is_contended = self.contended.as_ref().is_some_and(|contended| contended.load(Ordering::Relaxed));
+        if is_contended || containment.is_crowded() || has_concurrency_limit && containment.has_queued_flows() {
+            return false;
+        }
+        let waited = self.since.map_or(Duration::ZERO, |since| since.elapsed());
+        // No event announces a queue at a concurrency limit. Without such a limit the wait doubles, so that a test
+        // world can skip months.
+        self.extension = if has_concurrency_limit { waited } else { 2 * waited };
+        true
     }
 
     /// Ready when the attempt has waited long enough without a restart, or other flows need its memory or its slot.
@@ -47,7 +64,8 @@ impl IdleTimer {
                 }
             }
         }
-        let limit = if containment.is_crowded() { self.limit.min(CROWDED_IDLE_MAX) } else { self.limit };
+        let limit =
+            if containment.is_crowded() { self.limit.min(CROWDED_IDLE_MAX) } else { self.limit + self.extension };
         let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
         let deadline = *self.since.get_or_insert_with(Instant::now) + limit;
         if timer.deadline() != deadline {

@@ -255,6 +255,7 @@ impl Attempts {
     pub(super) fn publish_crowding(&self, host: &mut HostQueue) {
         let budgets = self.budgets.lock();
         let is_crowded = budgets.limits.is_node_full();
+        host.handle().containment().set_queued_flows(budgets.limits.queued() > 0);
         if !host.handle().containment().set_crowded(is_crowded) && is_crowded {
             host.broadcast(|| HostEvent::Crowded);
         }

@@ -27,6 +27,7 @@ mod ended_flows;
 mod erasure;
 mod follower_positions;
 mod followers;
+mod foreign_futures;
 mod handovers;
 mod helpers;
 mod indexes;

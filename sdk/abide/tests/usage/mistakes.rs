@@ -223,9 +223,9 @@ async fn tokio_timeout_that_fires_is_reported(world: World) {
 }
 
 #[abide::test(bind(Novice))]
-async fn tokio_timeout_that_a_suspension_drops_is_reported(world: World) {
-    assert!(!world.client().service::<Novice>().expires(MINUTE).await.unwrap());
-    assert_one_mistake(&world, "is suspended while");
+async fn tokio_timeout_during_a_long_wait_fires_and_is_reported(world: World) {
+    assert!(world.client().service::<Novice>().expires(MINUTE).await.unwrap());
+    assert!(world.trace().contains("during a long wait"));
 }
 
 #[abide::test(bind(Novice))]

@@ -39,10 +39,10 @@ pub(super) enum FlowMistake {
     )]
     ForeignWinner,
     #[error(
-        "the flow is suspended while it polls a foreign future, such as a Tokio timeout, which cannot wake it: use \
-         `cx.timeout`, `cx.sleep` or `cx.run`"
+        "the flow polls a foreign future, such as a Tokio timeout, during a long wait, and each replay restarts it: \
+         use `cx.timeout`, `cx.sleep` or `cx.run`"
     )]
-    ForeignSuspension,
+    ForeignInLongWait,
     #[error(
         "the flow is suspended with a running step that it no longer polls, so the step runs again: await the step, \
          or collect its stream, before other operations"
@@ -72,6 +72,8 @@ pub(super) struct FlowMistakes {
     taken: usize,
     /// Whether the code has taken no result since it was last blocked. Only a foreign future can advance it then.
     pub(super) is_at_rest: bool,
+    /// The finding of the latest search before a suspension.
+    pub(super) may_poll_foreign_future: bool,
 }
 
 impl Replay {

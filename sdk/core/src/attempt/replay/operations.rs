@@ -303,9 +303,15 @@ impl Operations {
         }
     }
 
-    /// Wakes and drops the wakers of all operations. The next poll registers them again.
-    pub(super) fn wake_all(&mut self) {
-        self.ops.values_mut().filter_map(|op| op.waker.take()).for_each(Waker::wake);
+    /// Wakes and drops the wakers of all operations, and returns whether there were any. The next poll registers them
+    /// again.
+    pub(super) fn wake_all(&mut self) -> bool {
+        let mut has_any = false;
+        for waker in self.ops.values_mut().filter_map(|op| op.waker.take()) {
+            waker.wake();
+            has_any = true;
+        }
+        has_any
     }
 
     pub(super) fn has_pending_timeout(&self) -> bool {
