@@ -116,6 +116,10 @@ pub struct StartAttempt {
     pub retries: Option<Box<abide_model::retries::StepRetries>>,
     /// See [`abide_model::table::InvocationRow::handled_len`].
     pub handled_len: u32,
+    /// See [`abide_model::table::InvocationRow::lost_len`].
+    pub lost_len: u32,
+    /// The feature level of the partition.
+    pub level: u32,
     /// All entries, from the Input at index 0; with `stored`, only the Input. Empty for turns.
     pub journal: Vec<JournalRow>,
     /// The whole journal, if it is too large to load at once.

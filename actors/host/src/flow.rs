@@ -31,6 +31,7 @@ use abide_model::command::{Access, Target};
 use abide_model::handover::DrainMode;
 use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::id::InvocationId;
+use abide_model::level::FeatureLevel;
 use abide_model::protocol::Failure;
 use abide_model::table::{Awaiting, JournalRow};
 use abide_model::trace::TraceContext;
@@ -329,6 +330,8 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         last_failure,
         retries,
         handled_len,
+        lost_len,
+        level,
         journal,
         stored,
         fields,
@@ -368,6 +371,8 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         queries: Some(Rc::clone(&env.queries)),
         incarnation: work.incarnation,
         handled_len,
+        lost_len,
+        level: FeatureLevel(level),
         last_failure,
         retry: Some(service.options(handler).retry_policy(env.settings.retry)),
         retries,

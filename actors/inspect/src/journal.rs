@@ -9,6 +9,7 @@ use abide_api::{Binary, Content, Journal, JournalEntry, RecordedEntry, Recording
 use abide_model::codec::CodecError;
 use abide_model::collection::CollectionRow;
 use abide_model::command::Form;
+use abide_model::handover::CUT_OFF_GATE;
 use abide_model::id::{InvocationId, Millis, ObjectId};
 use abide_model::journal::JournalReader;
 use abide_model::protocol::credentials::mask;
@@ -268,8 +269,9 @@ fn fill(message: &RawMessage, collections: &[CollectionRow], out: &mut JournalEn
         DecodedEntry::ReadEntries(read) => entries::read(&read, collections, out),
         DecodedEntry::WriteEntries(write) => entries::write(&write, collections, out),
         DecodedEntry::Gate(gate) => {
+            let is_cut_off = gate.name.starts_with(CUT_OFF_GATE);
             out.name = some(gate.name);
-            out.summary = Some("takes the new path".to_owned());
+            out.summary = Some(if is_cut_off { "its effect is unknown" } else { "takes the new path" }.to_owned());
         }
         DecodedEntry::Acquire(request) => {
             out.summary = Some(permits::limit(&request.limit).to_string());

@@ -8,6 +8,8 @@ use crate::id::InvocationId;
 
 /// Time without a [`Relay`] after which a draining attempt counts as lost, in ms.
 pub const LEASE_MS: u64 = 5_000;
+/// Starts the name of the journal's gate for a step or a call that a cancellation has cut off.
+pub const CUT_OFF_GATE: &str = "$abide.cut off ";
 /// Maximum steps that [`OpenSteps`] names.
 const NAMED_STEPS_MAX: usize = 8;
 /// Bytes to which [`OpenSteps`] truncates each name.
@@ -109,7 +111,7 @@ pub struct LeaseRow {
     pub interrupted: Option<OpenSteps>,
 }
 
-/// The reason why steps ended without a result. They run again in the next attempt.
+/// The reason why steps ended without a result. Unless they were cancelled, they run again in the next attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum InterruptReason {
     Stopped,
@@ -117,10 +119,12 @@ pub enum InterruptReason {
     LeaderLost,
     Held,
     Blocked,
+    Cancelled,
 }
 
 impl InterruptReason {
-    pub const ALL: [Self; 5] = [Self::Stopped, Self::HandoverLost, Self::LeaderLost, Self::Held, Self::Blocked];
+    pub const ALL: [Self; 6] =
+        [Self::Stopped, Self::HandoverLost, Self::LeaderLost, Self::Held, Self::Blocked, Self::Cancelled];
 
     /// Returns the label in metrics.
     #[must_use]
@@ -131,6 +135,7 @@ impl InterruptReason {
             Self::LeaderLost => "leader-lost",
             Self::Held => "held",
             Self::Blocked => "blocked",
+            Self::Cancelled => "cancelled",
         }
     }
 
@@ -142,6 +147,7 @@ impl InterruptReason {
             Self::LeaderLost => "the leader crashed or was replaced without a handover",
             Self::Held => "the handler or key was held",
             Self::Blocked => "other code blocked the thread",
+            Self::Cancelled => "a cancellation ended its wait",
         }
     }
 

@@ -343,6 +343,7 @@ pub struct Handlers {
     #[schemars(with = "String")]
     pub stuck_after: Duration,
     /// Time for which a stopping node waits for running steps and open calls, at most 1h. Longer steps run again.
+    /// A cancellation waits as long for the running steps of its flow.
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
     pub stop_wait: Duration,

@@ -219,6 +219,12 @@ impl Partition {
         &self.overlay
     }
 
+    /// Returns the feature level of new entries. It survives a restart, unlike the node's view of the cluster.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        self.proposals.entry_version().into()
+    }
+
     /// See [`Machine::decoded_flow`].
     #[must_use]
     pub fn decoded_flow(&self, id: InvocationId, stored: &[u8]) -> Option<&DecodedFlow> {

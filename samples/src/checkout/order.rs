@@ -113,7 +113,7 @@ impl Order {
             Err(error) => {
                 self.status = Status::Undone { reason: error.to_string() };
                 for step in done.into_iter().rev() {
-                    step.undo(cx).await?;
+                    cx.shield(step.undo(cx)).await?;
                 }
                 Err(error)
             }
@@ -130,7 +130,7 @@ impl Order {
 async fn reserve(cx: &Flow, cart: &Cart, done: &mut Vec<Done>) -> Result<u64, CheckoutError> {
     let mut total = 0u64;
     for Line { item, quantity } in &cart.lines {
-        // Record this first, because the item may receive the message even if the call is cancelled.
+        // Record this first, because a call whose outcome stays unknown may have reserved the item.
         done.push(Done::Reserved { item: item.clone() });
         let wanted = Reservation { order: cx.key(), quantity: *quantity };
         let cost = cx.object::<Stock>(item).reserve(wanted).await?;
@@ -145,7 +145,7 @@ async fn charge(cx: &Flow, amount: u64, done: &mut Vec<Done>) -> Result<u64, Che
     // Use a send: cancelling a call also cancels the callee, which would leave the charge in doubt.
     let payment = cx.service::<Payments>().charge(charge).idempotency_key(cx.key()).send();
     done.push(Done::Charged { payment: payment.clone() });
-    let receipt: Receipt = cx.attach(payment.invocation_id().await?).await?;
+    let receipt: Receipt = cx.attach(cx.shield(payment.invocation_id()).await?).await?;
     let amount = receipt.amount;
     // The payment's stored result expires before the packing timeout.
     done.pop();
@@ -161,18 +161,11 @@ enum Done {
 }
 
 impl Done {
-    /// Runs the compensation, ignoring further cancellations.
     async fn undo(self, cx: &Flow) -> Result<(), Terminal> {
-        loop {
-            let undone = match &self {
-                Self::Reserved { item } => cx.object::<Stock>(item).release(cx.key()).await.or_terminal(),
-                Self::Charged { payment } => refund(cx, payment).await,
-                Self::Paid { receipt } => cx.service::<Payments>().refund(receipt.clone()).await.or_terminal(),
-            };
-            match undone {
-                Err(terminal) if terminal.is_cancelled() => {}
-                undone => return undone,
-            }
+        match self {
+            Self::Reserved { item } => cx.object::<Stock>(item).release(cx.key()).await.or_terminal(),
+            Self::Charged { payment } => refund(cx, &payment).await,
+            Self::Paid { receipt } => cx.service::<Payments>().refund(receipt).await.or_terminal(),
         }
     }
 }

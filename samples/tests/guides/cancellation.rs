@@ -53,9 +53,7 @@ impl Trip {
         if result.is_err()
             && let Some(hotel) = self.hotel.take()
         {
-            // A further cancellation cannot interrupt a send.
-            cx.object::<Hotel>(hotel).release(cx.key()).send();
-            cx.save().await?;
+            cx.shield(cx.object::<Hotel>(hotel).release(cx.key())).await?;
         }
         result
     }
@@ -69,6 +67,21 @@ impl Trip {
     }
     // ANCHOR_END: helper
     // ANCHOR_END: undo
+
+    // ANCHOR: shield
+    async fn move_to(&mut self, cx: &mut Flow, hotel: String) -> Result<(), Terminal> {
+        cx.shield(self.swap_rooms(cx, hotel)).await
+    }
+
+    #[abide::helper]
+    async fn swap_rooms(&mut self, cx: &Flow, hotel: String) -> Result<(), Terminal> {
+        cx.object::<Hotel>(&hotel).hold(cx.key()).await?;
+        if let Some(earlier) = self.hotel.replace(hotel) {
+            cx.object::<Hotel>(earlier).release(cx.key()).await?;
+        }
+        Ok(())
+    }
+    // ANCHOR_END: shield
 
     // ANCHOR: timeout
     async fn fly_soon(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
@@ -159,6 +172,14 @@ async fn room_is_held_only_for_a_booked_trip(world: World) {
     assert_eq!(world.state::<Trip>("rome").hotel.is_some(), result.is_ok());
 }
 // ANCHOR_END: test
+
+#[abide::test(bind(Trip, Hotel), crash_at_every_commit, cancel_at_every_await)]
+async fn shielded_move_holds_exactly_one_room(world: World) {
+    for hotel in ["ritz", "savoy"] {
+        world.client().object::<Trip>("rome").move_to(hotel.to_owned()).await.unwrap();
+    }
+    assert_eq!(["ritz", "savoy"].map(|hotel| world.state::<Hotel>(hotel).held.len()), [0, 1]);
+}
 
 #[abide::test(bind(Trip, Airline))]
 async fn timeout_alone_leaves_the_callee_running(world: World) {

@@ -182,9 +182,9 @@ pub use abide_sdk::{
     AnyError, Awaited, CODE_METADATA, CallError, CallFuture, Client, ERROR_METADATA, Either, Elapsed, Entity, Executor,
     Exhausted, Flow, HandlerError, Handlers, Header, InvocationHandle, Join, JoinAll, KeptHandlers, Keyed, Limit, Log,
     LogPage, LogWriter, Map, NoError, Object, Operation, OrDomain, OrTerminal, Priority, Promise, Race, Read, Registry,
-    RegistryBuilder, RetryPolicy, SelectAll, Sent, Service, Slept, State, StateError, Step, StepError, StoredOrder,
-    Terminal, Timeout, TransactionError, Transport, TransportError, Turn, UnknownTarget, Workflow, at_await, client,
-    decode_fields, encode_fields, handlers, helper, object, prelude, service, workflow,
+    RegistryBuilder, RetryPolicy, SelectAll, Sent, Service, Shield, Slept, State, StateError, Step, StepError,
+    StoredOrder, Terminal, Timeout, TransactionError, Transport, TransportError, Turn, UnknownTarget, Workflow,
+    at_await, client, decode_fields, encode_fields, handlers, helper, object, prelude, service, workflow,
 };
 pub use abide_sdk::{Hit, HitCount, HitPage, IndexRequest, IndexValue, KeyPage, TypedQuery, is_replaying};
 

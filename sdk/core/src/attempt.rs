@@ -45,6 +45,7 @@ use abide_model::command::Next;
 use abide_model::error::{JOURNAL_MISMATCH, STATE_MISMATCH, TOO_LARGE};
 use abide_model::handover::{DrainMode, OpenSteps};
 use abide_model::id::{InvocationId, Millis};
+use abide_model::level::FeatureLevel;
 use abide_model::limits::RESULT_BYTES_MAX;
 use abide_model::protocol::{Failure, RawMessage};
 use abide_model::retries::StepRetries;
@@ -105,6 +106,10 @@ pub struct AttemptStart {
     pub incarnation: u64,
     /// The length of the journal whose results an earlier attempt has handled. See [`crate::is_replaying`].
     pub handled_len: u32,
+    /// See [`abide_model::table::InvocationRow::lost_len`].
+    pub lost_len: u32,
+    /// The feature level in force. It decides how the attempt extends the journal, and never how it replays.
+    pub level: FeatureLevel,
     /// The failure of the last attempt. It carries the failure counts of its steps.
     pub last_failure: Option<Failure>,
     /// The handler's policy, which gives each failed step its own due time. Without it, a failed step ends the
@@ -136,6 +141,8 @@ impl AttemptStart {
             queries: None,
             incarnation: 0,
             handled_len: 0,
+            lost_len: 0,
+            level: FeatureLevel(abide_model::codec::FLOOR.into()),
             last_failure: None,
             retry: None,
             retries: None,

@@ -9,6 +9,7 @@ mod promise;
 mod query;
 mod removal;
 mod request;
+mod shield;
 mod step;
 mod streaming;
 #[cfg(feature = "sqlx")]
@@ -42,6 +43,7 @@ pub use limit::Limit;
 pub use operation::{Awaited, Operation, Slept};
 pub use promise::Promise;
 pub use request::{CallFuture, FlowCaller, Sent};
+pub use shield::Shield;
 pub use step::Step;
 pub use streaming::LogWriter;
 #[cfg(feature = "sqlx")]
@@ -69,8 +71,9 @@ pub use transaction::TransactionFuture;
 /// the limit the flow is cancelled, may compensate, and fails with 413. An endless loop should end and send its object
 /// the next round: `cx.object::<Self>(&cx.key()).round().send_after(day)`.
 ///
-/// When the invocation is cancelled, every awaited operation returns a [`Terminal`] with code 409. The handler may
-/// clean up with further operations before it returns.
+/// When the invocation is cancelled, every awaited operation returns a [`Terminal`] with code 409. A running step
+/// finishes first, and a call waits for the outcome of its cancelled callee. The flow then gets that result, and the
+/// cancellation at its next `.await`. The handler may clean up with further operations, inside [`Flow::shield`].
 pub struct Flow {
     replay: Rc<RefCell<Replay>>,
     key: OnceCell<String>,
@@ -211,6 +214,9 @@ impl Flow {
     /// Errors are retried by the handler's policy or the step's own ([`Step::retry`]). A
     /// [`Terminal`] is not retried and becomes the step's result. A value over 32 MiB
     /// ([`abide_model::limits::RESULT_BYTES_MAX`]) becomes a [`Terminal`] with code 413.
+    ///
+    /// A cancellation lets a running `action` finish, for up to the node's `handlers.stop_wait`. The flow gets its result,
+    /// and the cancellation at its next `.await`. See [`Step::interruptible`] to stop it at once.
     ///
     /// A replay skips `action`, so it must not start operations such as calls, sends or sleeps. The node logs a warning
     /// if it does. It may use [`Flow::now`], [`Flow::random`] and the facts of the invocation, such as [`Flow::key`].

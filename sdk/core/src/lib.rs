@@ -136,7 +136,7 @@ pub use executor::{Executor, Handlers, KeptHandlers};
 pub use fields::StateError;
 pub use flow::{
     Awaited, CallFuture, Either, Elapsed, Flow, InvocationHandle, Join, JoinAll, Limit, LogWriter, Operation, Promise,
-    Race, SelectAll, Sent, Slept, Step, Timeout,
+    Race, SelectAll, Sent, Shield, Slept, Step, Timeout,
 };
 #[cfg(feature = "sqlx")]
 pub use flow::{IsolationLevel, PostgresStep};

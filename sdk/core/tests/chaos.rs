@@ -9,6 +9,7 @@ use abide::Handlers;
 use abide::host::{Attempt, Progress};
 use abide::prelude::*;
 use abide::service::Fields;
+use abide_model::level::FeatureLevel;
 use abide_model::protocol::{Code, NotificationId, NotificationResult, RawMessage, Value};
 use bytes::Bytes;
 
@@ -78,6 +79,22 @@ impl Storm {
         Ok(u32::try_from(self.seen.len()).unwrap_or_default())
     }
 
+    /// Shields overlap with each other and with unshielded operations. The last step names the results in their order.
+    async fn shelter(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        let order = RefCell::new(String::new());
+        let note = |result: Result<u32, Terminal>| order.borrow_mut().push_str(&format!("{result:?}"));
+        let mixed = async |name: &str| {
+            note(cx.shield(cx.run(name, || work(1))).await);
+            note(cx.object::<Storm>(name).rage().await.or_terminal());
+            note(cx.run(name, || work(2)).await);
+            note(cx.shield(cx.object::<Storm>(name).rage().call()).await.or_terminal());
+            note(cx.run(name, || work(3)).interruptible().await);
+            note(cx.shield(branch(cx, name)).await);
+        };
+        let (_, result) = cx.join(cx.join(mixed("x"), mixed("y")), storm(cx)).await;
+        cx.shield(cx.run(&format!("{} {result:?}", order.take()), || work(0))).await.map(drop)
+    }
+
     /// The name of the last step depends on the order in which the code saw all earlier results.
     #[handler(eager_steps = true)]
     async fn rush(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
@@ -124,13 +141,16 @@ struct Run {
     attempt: Attempt,
     uncommitted: Vec<Vec<RawMessage>>,
     unanswered: Vec<u32>,
-    cancelled: bool,
+    cancellations: u32,
     done: bool,
 }
 
 impl Run {
     fn restart(&mut self) {
         self.uncommitted.clear();
+        if self.world.level.has(abide_model::level::SETTLED_CANCELS) {
+            self.world.lost_len = u32::try_from(self.world.journal.len()).unwrap();
+        }
         self.attempt = self.world.start();
     }
 
@@ -166,8 +186,8 @@ impl Run {
             }
             4 => Some(self.world.notify(Code::SIGNAL, NotificationId::SignalIndex(17), value(5))),
             5 => Some(self.world.notify(Code::SIGNAL, NotificationId::SignalName("go".to_owned()), value(6))),
-            6 if seed.is_multiple_of(3) && !self.cancelled && chance(10) == 0 => {
-                self.cancelled = true;
+            6 if seed.is_multiple_of(3) && self.cancellations < 2 && chance(10) == 0 => {
+                self.cancellations += 1;
                 Some(self.world.cancel())
             }
             _ => None,
@@ -227,13 +247,21 @@ fn eager_steps_replay_in_random_orders() {
     assert_replays::<Storm>("rush", &Fields::new(), 400);
 }
 
+#[test]
+fn shields_replay_in_random_orders() {
+    assert_replays::<Storm>("shelter", &Fields::new(), 600);
+}
+
 fn assert_replays<T: Handlers>(handler: &str, stored: &Fields, seeds: u64) {
     for seed in 1..=seeds {
         CHANCE.set(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
         let mut world = World::new::<T>(handler, Bytes::new());
         world.state = stored.clone();
+        if !seed.is_multiple_of(4) {
+            world.level = FeatureLevel(abide_model::codec::features());
+        }
         let attempt = world.start();
-        let mut run = Run { world, attempt, uncommitted: vec![], unanswered: vec![], cancelled: false, done: false };
+        let mut run = Run { world, attempt, uncommitted: vec![], unanswered: vec![], cancellations: 0, done: false };
         let mut steps = 0;
         while !run.step(seed) {
             steps += 1;

@@ -36,7 +36,7 @@ async fn repeat(cx: &Flow, count: usize) -> Result<(), Terminal> {
 }
 
 async fn stall(cx: &Flow) -> Result<(), Terminal> {
-    cx.run("stall", std::future::pending).await
+    cx.run("stall", std::future::pending).interruptible().await
 }
 
 #[object(eager_steps = true)]

@@ -3,6 +3,7 @@
 
 extern crate abide_sdk as abide;
 
+mod cancellation;
 mod chaos;
 mod conversions;
 mod defaults;

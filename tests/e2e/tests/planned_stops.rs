@@ -243,15 +243,16 @@ async fn timeout_after_leader_move_ends_the_race_with_a_step() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cancellation_after_leader_move_interrupts_the_step() {
+async fn cancellation_after_leader_move_lets_the_step_finish() {
     let cluster = three_nodes(shop()).await;
-    let _gate = LedgerGate::close(&cluster.ledger());
+    let gate = LedgerGate::close(&cluster.ledger());
     let id = begin_on_first_node(&cluster, "charge", 0).await;
     move_leader(&cluster, 1).await;
     let leader = cluster.node(1);
     let cancelled = leader.admin.request(Method::PATCH, &format!("/invocations/{id}/cancel")).expect().await;
     assert_eq!(cancelled.status, 202, "{}", cancelled.text());
-    assert_eq!(attach(&leader.ingress, &id).await.status, 409);
+    drop(gate);
+    assert_eq!(attach(&leader.ingress, &id).await.status, 200);
     assert_eq!(times_begun(&cluster.ledger(), KEY), 1);
 }
 

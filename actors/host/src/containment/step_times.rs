@@ -4,11 +4,14 @@
 //! is stored, because a name may contain data that an erasure must remove.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use abide_model::command::Target;
+use abide_model::handover::{InterruptReason, InterruptedSteps};
+use abide_model::id::{InvocationId, Millis};
 use abide_sdk::host::monitor::{StepMonitor, StepRun};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -271,6 +274,21 @@ impl StepMonitor for AttemptMonitor {
 
     fn step_time_max(&self) -> Duration {
         self.stop_wait
+    }
+
+    fn step_deadline(&self) -> Pin<Box<dyn Future<Output = ()>>> {
+        Box::pin(tokio::time::sleep(self.stop_wait))
+    }
+
+    /// This warning has no budget, because an operator has to check each effect.
+    fn cut_off(&self, invocation: InvocationId, operation: &str, now: Millis) {
+        let service = self.target.service.clone();
+        let handler = self.target.handler.clone();
+        let reason = InterruptReason::Cancelled;
+        let target = format!("{service}/{handler}");
+        tracing::warn!(%target, %invocation, "{operation} was cut off and its effect is unknown, because {}", reason.cause());
+        let interrupted = InterruptedSteps { invocation, service, handler, reason, steps: None };
+        self.containment.interruptions().record(interrupted, now);
     }
 }
 

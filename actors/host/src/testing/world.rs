@@ -359,6 +359,8 @@ impl World {
             last_failure: None,
             retries: None,
             handled_len: 0,
+            lost_len: 0,
+            level: abide_model::codec::features(),
             journal: row.journal.clone(),
             fields: fields.unwrap_or_default(),
             idempotency_key: None,

@@ -6,6 +6,7 @@ use abide_model::command::{Form, Next};
 use abide_model::effect::Effect;
 use abide_model::handover::{InterruptReason, InterruptedSteps, LEASE_MS, LeaseRow, OpenSteps};
 use abide_model::id::{InvocationId, Millis};
+use abide_model::level;
 use abide_model::protocol::{Code, Failure};
 use abide_model::table::{InvocationRow, Journals, Ready, ReadyRow, TimerKey, TimerKind, Timers};
 use abide_model::view::ReadError;
@@ -74,6 +75,7 @@ pub(crate) fn take_over(
         if !is_planned && txn.has_level(history::HANDOVERS) {
             let steps = journaled_steps(txn, id, row)?;
             report(txn, id, row, InterruptReason::LeaderLost, steps)?;
+            note_loss(txn, id, row)?;
         }
         // A planned move gives a lease to every attempt of a flow that has begun.
         if is_planned
@@ -106,7 +108,17 @@ pub(crate) fn interrupt(
     let failure = Failure::new(503, reason.sentence(steps.as_ref()));
     start::remember_failure(txn, id, row, Some(failure), Some(Next::RetryAfter(0)))?;
     report(txn, id, row, reason, steps)?;
+    note_loss(txn, id, row)?;
     restart(txn, id, row);
+    Ok(())
+}
+
+/// Records that steps may have run without a result, so that a cancellation does not skip them.
+fn note_loss(txn: &Txn<'_>, id: InvocationId, row: &mut InvocationRow) -> Result<(), ReadError> {
+    let applies = txn.has_level(level::SETTLED_CANCELS) && accept::can_listen(row) && !row.is_cancelled_at_rest;
+    if applies && !is_idle(txn, id, row)? {
+        row.lost_len = row.journal_len;
+    }
     Ok(())
 }
 

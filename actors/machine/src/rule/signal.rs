@@ -192,6 +192,8 @@ fn cancel(
     }
     // A flow handles its cancellation in code, so it needs an attempt now.
     retries::take_wake(&mut row);
+    row.is_cancelled_at_rest =
+        txn.has_level(abide_model::level::SETTLED_CANCELS) && !matches!(row.status, Some(Status::Running(_)));
     let needs_attempt = match row.status {
         Some(Status::Paused(_)) => true,
         Some(Status::BackingOff(due)) if txn.has_level(history::PROMPT_CANCELLATION) => {

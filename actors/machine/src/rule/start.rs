@@ -67,6 +67,10 @@ pub(crate) fn rest(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow,
     if matches!(status, Status::BackingOff(_)) {
         txn.emit(Effect::WaitChanged { invocation: id });
     }
+    // A step that panics would otherwise run again in every attempt, in spite of a cancellation.
+    if row.failures > 0 && matches!(status, Status::BackingOff(_) | Status::Paused(_)) {
+        row.lost_len = 0;
+    }
     row.status = Some(status);
     row.modified_at = txn.now().0;
     txn.delete::<Ready>(&id);

@@ -204,6 +204,14 @@ pub struct InvocationRow {
     /// that a later attempt runs for these results is a replay. Since level 16.
     #[prost(uint32, tag = "46")]
     pub handled_len: u32,
+    /// The length of the journal when the flow last lost an attempt, or 0. A step that these entries lead to may have
+    /// had its effect without a result. Since level 17.
+    #[prost(uint32, tag = "47")]
+    pub lost_len: u32,
+    /// Whether no attempt was due or running at the latest cancellation, so no later one has started a step that it
+    /// interrupts. Since level 17.
+    #[prost(bool, tag = "48")]
+    pub is_cancelled_at_rest: bool,
     /// Since level 14.
     #[prost(enumeration = "crate::import::Absence", tag = "80")]
     pub absence: i32,

@@ -225,6 +225,8 @@ pub(super) fn attempt(
         last_failure: row.last_failure.clone().filter(|_| row.failures > 0),
         retries: row.retries.clone(),
         handled_len: row.handled_len,
+        lost_len: row.lost_len,
+        level: replica.level(),
         journal: if is_flow { journal } else { Vec::new() },
         stored,
         fields,

@@ -175,7 +175,7 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_host_silent_steps", Gauge, &["service", "handler"], "flows", "Native flows whose running step has made no progress for a minute, outside of `cx.timeout`."),
     doc("abide_host_threads_replaced_total", Counter, &[], "threads", "Handler threads that were replaced because user code blocked them."),
     doc("abide_host_flow_interruptions_total", Counter, &[], "attempts", "Attempts whose running steps are repeated, because other code blocked their thread."),
-    doc("abide_steps_cut_off_total", Counter, &["reason"], "steps", "Running steps that were dropped and run again. After the loss of a leader, only those of deployments are known."),
+    doc("abide_steps_cut_off_total", Counter, &["reason"], "steps", "Running steps that were dropped. Unless their flow was cancelled, they run again. After the loss of a leader, only those of deployments are known."),
     doc("abide_attempts_lost_total", Counter, &[], "attempts", "Due or running attempts of flows whose leader was lost. No node knows whether they ran a step, which would run again."),
     doc("abide_holds", Gauge, &["cause"], "holds", "Holds in the cluster, as this node knows them: paused, quarantined, stuck."),
     doc("abide_flows_waiting_for_slots", Gauge, &[], "attempts", "Attempts that wait for a slot of `limits.flows` or of a handler's `concurrency`."),

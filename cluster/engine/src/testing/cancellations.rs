@@ -8,7 +8,7 @@ use super::{World, WorldBuilder, seed};
 ///
 /// The points include those of called flows. A step has one before it starts, and another while its action is pending.
 /// A call has one before its callee runs. Unless a step of the caller runs meanwhile, it has another after the callee
-/// has committed. In both, the caller sees only the cancellation.
+/// has committed. The flow gets the result of a running step or a committed call, and the cancellation at its next await.
 ///
 /// The test has to accept both outcomes of a flow, and assert that the state is consistent with the one it got.
 ///

@@ -52,7 +52,7 @@ impl Order {
     async fn run(&mut self, cx: &mut Flow) -> Result<Verdict, Terminal> {
         // An error or an operator's cancellation must also end in a verdict and a refund.
         let proposal = charge_and_wait(cx).await.unwrap_or(Verdict::Failed);
-        let verdict = propose(cx, proposal).await?;
+        let verdict = cx.shield(propose(cx, proposal)).await?;
         if verdict != Verdict::Served {
             cx.object::<Payment>(cx.key()).refund_if_paid().send();
         }
@@ -60,7 +60,7 @@ impl Order {
     }
 
     async fn decide(&self, cx: &mut Flow, verdict: Verdict) -> Result<Verdict, Terminal> {
-        propose(cx, verdict).await
+        cx.shield(propose(cx, verdict)).await
     }
 }
 
@@ -74,17 +74,11 @@ async fn charge_and_wait(cx: &Flow) -> Result<Verdict, Terminal> {
     cx.timeout(HOUR, cx.promise("verdict")).await.unwrap_or(Ok(Verdict::Late))
 }
 
-/// Returns the verdict that came first. The loop outlasts cancellations.
+/// Returns the verdict that came first.
 async fn propose(cx: &Flow, verdict: Verdict) -> Result<Verdict, Terminal> {
-    loop {
-        let first = match cx.promise("verdict").resolve(&verdict).await {
-            Ok(()) => Ok(verdict),
-            Err(error) if error.is_cancelled() => continue,
-            Err(_) => cx.promise("verdict").await,
-        };
-        if !first.as_ref().is_err_and(Terminal::is_cancelled) {
-            return first;
-        }
+    match cx.promise("verdict").resolve(&verdict).await {
+        Ok(()) => Ok(verdict),
+        Err(_) => cx.promise("verdict").await,
     }
 }
 // ANCHOR_END: verdict

@@ -6,6 +6,7 @@ mod batches;
 mod blocking_steps;
 mod broken_links;
 mod callers;
+mod cancellations;
 mod change_table;
 mod changed_entries;
 mod changed_flows;

@@ -52,8 +52,7 @@ async fn payment_over_crashes_and_cancellations_loses_no_money(world: abide::tes
     world.advance(Duration::from_secs(60)).await;
 
     let balances = ["alice", "bob"].map(|key| world.state::<Account>(key).balance);
-    // A cancellation can arrive after the transfer has committed.
-    assert!(balances == [70, 30] || (result.is_err() && balances == [100, 0]), "{balances:?}");
+    assert_eq!(balances, if result.is_ok() { [70, 30] } else { [100, 0] });
 }
 
 #[abide::test(bind(Account, Payments))]

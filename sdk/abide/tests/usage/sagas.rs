@@ -76,7 +76,7 @@ fn cancel_at_every_await_reaches_each_await() {
             stages.borrow_mut().push(stage);
         },
     );
-    assert_eq!(stages.into_inner(), [4, 0, 1, 2, 3, 3, 2]);
+    assert_eq!(stages.into_inner(), [4, 0, 1, 3, 3, 4, 3]);
 }
 
 #[test]
@@ -107,38 +107,23 @@ impl Seat {
         self.is_taken = false;
     }
 
-    async fn book_pair(&self, cx: &mut Flow, undoes: bool) -> Result<(), Terminal> {
-        let seats = ["left", "right"].map(|key| cx.object::<Self>(key));
-        for seat in &seats {
-            if let Err(error) = seat.take().await {
-                // The leaking version assumes that a call which failed has had no effect.
-                seats[0].free().send();
-                if undoes {
-                    seats[1].free().send();
-                }
-                return Err(error.into());
-            }
+    async fn book_pair(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        let [left, right] = ["left", "right"].map(|key| cx.object::<Self>(key));
+        left.take().await?;
+        let taken = right.take().await.or_terminal();
+        if taken.is_err() {
+            left.free().send();
         }
-        Ok(())
+        taken
     }
 }
 
-#[test]
-fn cancel_at_every_await_finds_a_leak_after_the_callee_has_committed() {
-    let check = |undoes| {
-        cancel_at_every_await(
-            || World::builder().bind::<Seat>(),
-            async |world| {
-                let booked = world.client().object::<Seat>("desk").book_pair(undoes).await;
-                world.advance(60 * SECOND).await;
-                let taken = ["left", "right"].map(|key| world.state::<Seat>(key).is_taken);
-                assert_eq!(taken, [booked.is_ok(); 2]);
-            },
-        );
-    };
-    check(true);
-    let panic = catch_unwind(|| check(false)).unwrap_err();
-    assert!(panic.downcast_ref::<String>().unwrap().contains("after the callee has committed"));
+#[abide::test(bind(Seat), cancel_at_every_await)]
+async fn call_that_returns_a_cancellation_has_had_no_effect(world: World) {
+    let booked = world.client().object::<Seat>("desk").book_pair().await;
+    world.advance(60 * SECOND).await;
+    let taken = ["left", "right"].map(|key| world.state::<Seat>(key).is_taken);
+    assert_eq!(taken, [booked.is_ok(); 2]);
 }
 
 #[abide::test(bind(Stock), crash_at_every_commit)]

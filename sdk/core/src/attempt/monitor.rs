@@ -1,7 +1,10 @@
 //! Shows the host which steps run, so that a stopping node can decide which further ones may start.
 
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
+
+use abide_model::id::{InvocationId, Millis};
 
 /// Time between two reviews of the steps that wait during a stop or a handover.
 pub const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
@@ -37,6 +40,12 @@ pub trait StepMonitor {
 
     /// Returns the time in which running steps are expected to end.
     fn step_time_max(&self) -> Duration;
+
+    /// Returns a timer of [`StepMonitor::step_time_max`].
+    fn step_deadline(&self) -> Pin<Box<dyn Future<Output = ()>>>;
+
+    /// Reports a step or a call whose outcome a cancellation has stopped waiting for.
+    fn cut_off(&self, invocation: InvocationId, operation: &str, now: Millis);
 }
 
 /// Counts as a running step until it is dropped.

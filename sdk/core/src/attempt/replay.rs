@@ -5,6 +5,8 @@
 
 mod acquires;
 mod borrows;
+mod callees;
+mod cancellation;
 mod causes;
 mod conversion;
 mod cursor;
@@ -18,6 +20,7 @@ mod handled;
 mod helpers;
 mod history;
 mod inner;
+mod lost_steps;
 mod mistakes;
 mod observation;
 mod operations;
@@ -62,6 +65,7 @@ use crate::json::ValueType;
 use crate::random::Random;
 use crate::retry::RetryPolicy;
 use borrows::ObjectBorrow;
+use cancellation::Cancellations;
 use cursor::{JournalCursor, RecordedCommand};
 pub(crate) use defaults::JournaledValue;
 pub(crate) use eager::StartCondition;
@@ -141,6 +145,7 @@ pub(crate) struct Replay {
     entries: FlowEntries,
     steps: StepStarts,
     postponed: Postponements,
+    cancellations: Cancellations,
     /// The number of refused or changed values since [`Replay::allocate_completion`]. It tells them apart, because accepted
     /// entries and signals have no completion id.
     losses: u32,
@@ -204,6 +209,7 @@ impl Replay {
             entries: FlowEntries::default(),
             steps: StepStarts::default(),
             postponed: Postponements::default(),
+            cancellations: Cancellations::new(start.level, start.lost_len),
             losses: 0,
             service: None,
             occurrences: StepOccurrences::default(),
@@ -277,7 +283,7 @@ impl Replay {
             let mut event = ResultEvent::decode(index, &message)?;
             // A large result stays in the store until `take_event` needs it, which bounds the memory of a replay.
             if message.payload.len() > StoredJournal::KEPT_BYTES_MAX {
-                event.result = Ok(NotificationResult::Void(Void {}));
+                event.result = event.result.map(|_| NotificationResult::Void(Void {})).map_err(|_| Failure::default());
                 event.is_unloaded = true;
             }
             self.results.push(event);
@@ -517,12 +523,6 @@ impl Replay {
     /// Begins to wait for the id of the invocation that the command staged just before creates.
     pub(crate) fn begin_invocation_id(&mut self, completion: u32) -> OpId {
         self.begin(NotificationId::Completion(completion), OpKind::InvocationId)
-    }
-
-    /// Records a call so that cancellation reaches the callee. `id_op` yields the callee's id, and `result` is the
-    /// result's completion id.
-    pub(crate) fn add_child(&mut self, id_op: OpId, result: u32) {
-        self.ops.add_child(id_op, result);
     }
 
     /// Takes an operation's result and its position in the order of reveals, or registers `waker`.

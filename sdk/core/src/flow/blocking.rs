@@ -26,8 +26,8 @@ impl Flow {
     /// process, the node names and quarantines its invocation. A node runs up to 64 actions of each handler at once,
     /// and further ones wait.
     ///
-    /// Rust cannot stop a thread. A timeout or a cancellation ends the step and returns its permits, but an action that
-    /// has started runs to its end. Give blocking clients a timeout of their own.
+    /// Rust cannot stop a thread. If a timeout or a cancellation gives up on the step, it returns its permits, but an
+    /// action that has started runs to its end. Give blocking clients a timeout of their own.
     ///
     /// The `World` of a test stands still while `action` runs, and gives it no Tokio runtime or task to wait for.
     pub fn run_blocking<F, T>(

@@ -81,6 +81,7 @@ where
             invocation_id_notification_idx: completion,
             name: String::new(),
         };
+        replay.send_calls_before(&command);
         replay.stage(RawMessage::new(Code::ONE_WAY_CALL, &command));
         let op = replay.begin_invocation_id(completion);
         drop(replay);
@@ -124,10 +125,7 @@ where
             result_completion_id: completion,
             name: String::new(),
         };
-        replay.stage(RawMessage::new(Code::CALL, &command));
-        let id_op = replay.begin_invocation_id(id_completion);
-        let op = replay.begin_completion(completion);
-        replay.add_child(id_op, completion);
+        let (id_op, op) = replay.begin_call(command);
         drop(replay);
         let id = Sent { replay: Rc::clone(&shared), op: id_op };
         CallFuture { state: CallState::Begun { watch: Watch::new(&shared, op), id }, result: PhantomData }

@@ -33,6 +33,7 @@ pub struct Step<F, Fut, T> {
     execution: Option<StepExecution>,
     retry: Option<RetryPolicy>,
     start: StartCondition,
+    is_interruptible: bool,
     state: StepState<F, Fut>,
     limits: Option<Box<StepLimits>>,
     value: PhantomData<fn() -> T>,
@@ -52,7 +53,7 @@ enum StepState<F, Fut> {
         action: Pin<Box<Fut>>,
         _running: StepInFlight,
     },
-    /// Its action has ended. Its result is not revealed yet, or it has failed and waits for the next attempt.
+    /// Its action has ended. Its result is not revealed yet, or it waits for its retry or a cancellation.
     Ended {
         begun: Begun,
     },
@@ -108,6 +109,7 @@ where
             execution: None,
             retry: None,
             start: StartCondition::Eager,
+            is_interruptible: false,
             state: StepState::New(action),
             limits: None,
             value: PhantomData,
@@ -124,6 +126,13 @@ where
     /// failure ([`crate::Exhausted::Fail`], as in [`RetryPolicy::attempts`]), or the invocation pauses.
     pub fn retry(mut self, policy: RetryPolicy) -> Self {
         self.retry = Some(policy);
+        self
+    }
+
+    /// Lets a cancellation drop the step at once, instead of waiting for its result. Use it for a long step whose effect
+    /// needs no undo, such as a download. A [shield](crate::Flow::shield) still protects the step.
+    pub fn interruptible(mut self) -> Self {
+        self.is_interruptible = true;
         self
     }
 
@@ -187,6 +196,8 @@ where
                 .map_err(|reason| Failure::new(500, format!("the result of step `{}`: {reason}", self.name))),
             Err(error) => match error.into_final() {
                 Ok(failure) => Err(failure),
+                // The step gets the cancellation instead of a retry.
+                Err(_) if self.replay.borrow().is_cancelled(begun.op) => return,
                 Err(error) => match self.retryable(begun.completion, &error) {
                     Some(exhausted) => Err(exhausted),
                     None => return,
@@ -243,7 +254,7 @@ where
         loop {
             match std::mem::replace(&mut self.state, StepState::Done) {
                 StepState::New(action) => {
-                    let (completion, op) = self.replay.borrow_mut().begin_step(&self.name);
+                    let (completion, op) = self.replay.borrow_mut().begin_step(&self.name, self.is_interruptible);
                     let execution = self.replay.borrow_mut().count_step(Rc::clone(&self.name), completion);
                     self.execution = Some(execution);
                     let begun = Begun { completion, op, watch: Watch::new(&self.replay, op) };
@@ -276,9 +287,14 @@ where
                     self.state = StepState::Running { begun, since, action, _running: running };
                 }
                 StepState::Running { mut begun, since, mut action, _running } => {
-                    // Cancelled: dropping the action stops it.
+                    // In both cases a cancellation has stopped the step, and the action is dropped.
                     if let Poll::Ready(result) = begun.watch.poll(cx) {
                         return self.finish(result);
+                    }
+                    if self.replay.borrow().is_stopped(begun.op, begun.completion) {
+                        self.limits = None;
+                        self.state = StepState::Ended { begun };
+                        return Poll::Pending;
                     }
                     let Poll::Ready(result) = self.execute(|| action.as_mut().poll(cx)) else {
                         self.replay.borrow_mut().set_polled_running();

@@ -33,6 +33,8 @@ impl Flow {
     /// that fails for good leaves its entries. A restart or redrive of the flow marks them in the same way, unless the
     /// log has grown since.
     ///
+    /// A cancellation stops the step at once, as after [`Step::interruptible`].
+    ///
     /// Await the step in the expression that creates it. The step borrows `log`, and every other `.await` of the flow
     /// needs the whole state.
     ///
@@ -121,6 +123,7 @@ impl Flow {
             })
         })
         .after_commit()
+        .interruptible()
     }
 }
 

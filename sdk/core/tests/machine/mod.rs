@@ -11,6 +11,7 @@ use std::task::{Context, Waker};
 
 use abide_model::command::Next;
 use abide_model::id::{InvocationId, Millis, PartitionKey};
+use abide_model::level::FeatureLevel;
 use abide_model::protocol::*;
 use abide_model::table::{Awaiting, JournalRow};
 use abide_sdk::Handlers;
@@ -44,6 +45,9 @@ pub struct World {
     /// Start a new attempt whenever one could be suspended.
     pub suspend: bool,
     pub attempts: u32,
+    pub level: FeatureLevel,
+    /// See [`AttemptStart::lost_len`].
+    pub lost_len: u32,
 }
 
 pub struct TestClock(pub Cell<u64>);
@@ -101,6 +105,8 @@ impl World {
             answer: |_| None,
             suspend: false,
             attempts: 0,
+            level: FeatureLevel(abide_model::codec::FLOOR.into()),
+            lost_len: 0,
         }
     }
 
@@ -117,6 +123,8 @@ impl World {
             shared: self.shared,
             fields: self.state.clone(),
             failures: self.failures,
+            level: self.level,
+            lost_len: self.lost_len,
             ..AttemptStart::new(id(), self.journal.clone(), self.clock.clone())
         };
         Attempt::start(start, &self.service, self.handler).unwrap()

@@ -121,7 +121,8 @@ async fn steps_behind_pgbouncer_commit_once_and_failed_ones_roll_back() {
 #[tokio::test]
 async fn interrupted_step_returns_its_true_outcome() {
     let Some(mut database) = InvoiceDatabase::start().await else { return };
-    let program = database.program();
+    // The cancellations below must give up on their blocked steps.
+    let program = database.program().env("ABIDE_HANDLERS__STOP_WAIT", "0s");
     let node = program.start();
 
     let flow = database.hold_commit(&node, "once", json!({ "customer": "crash" })).await;

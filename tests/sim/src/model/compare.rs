@@ -114,6 +114,8 @@ fn invocations(view: &dyn RawView, part: &PartitionModel) -> Check {
         let Some(inv) = part.invocations.get(&id) else { continue };
         // The model does not track these fields.
         row.handled_len = 0;
+        row.lost_len = 0;
+        row.is_cancelled_at_rest = false;
         row.permits.iter_mut().for_each(|claim| claim.since = 0);
         let InvocationRow { modified_at, input_checksum, signal_life, skipped_attempts, idle_from, .. } = row;
         let expected = InvocationRow {
@@ -218,6 +220,8 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         standby: inv.standby.clone(),
         signal_life: 0,
         handled_len: 0,
+        lost_len: 0,
+        is_cancelled_at_rest: false,
         input_checksum: 0,
         digest: inv.terms.digest.0,
     }

@@ -81,6 +81,10 @@ pub(crate) struct WireAttempt {
     pub(crate) handled_len: u32,
     #[prost(fixed64, tag = "40")]
     pub(crate) random_secret: u64,
+    #[prost(uint32, tag = "28")]
+    pub(crate) lost_len: u32,
+    #[prost(uint32, tag = "29")]
+    pub(crate) level: u32,
 }
 
 /// Events for one attempt that the receiver runs, in log order.
@@ -151,6 +155,8 @@ impl WireAttempt {
             retries: start.retries,
             life: start.life,
             handled_len: start.handled_len,
+            lost_len: start.lost_len,
+            level: start.level,
             collections: Vec::new(),
             entries_in_replica: false,
             replica_version_min: 0,
@@ -206,6 +212,8 @@ impl WireAttempt {
             retries: self.retries,
             life: self.life,
             handled_len: self.handled_len,
+            lost_len: self.lost_len,
+            level: self.level,
             partition,
             work,
             object,
@@ -265,6 +273,8 @@ mod tests {
             retries: Some(Box::default()),
             life: 9,
             handled_len: 10,
+            lost_len: 11,
+            level: 12,
             journal: vec![entry],
             fields: [("total".to_owned(), Bytes::from_static(b"100"))].into(),
             idempotency_key: None,

@@ -58,6 +58,11 @@ impl JournalCursor {
         self.reached = self.reached.max(index);
     }
 
+    /// Returns the index of the latest entry that the code has passed, or `u32::MAX` once it has extended the journal.
+    pub(super) fn reached(&self) -> u32 {
+        self.reached
+    }
+
     /// Returns the indices at which an earlier attempt has journaled the reads that the code makes now.
     pub(super) fn current_span(&self) -> Range<u32> {
         self.reached..self.next_index()

@@ -100,6 +100,18 @@ impl Replay {
         self.pass_gate(STORED_BOUNDS_GATE)
     }
 
+    pub(super) fn has_gate(&self, name: &str) -> bool {
+        self.gates.recorded.contains_key(name)
+    }
+
+    /// Journals a fact once. The next step waits for its commit.
+    pub(super) fn commit_gate(&mut self, name: &str) {
+        if !self.has_gate(name) {
+            self.gates.recorded.insert(name.to_owned(), u32::MAX);
+            self.outgoing.emit_alone(gate_message(name));
+        }
+    }
+
     /// Returns the rest of the name of a recorded gate that starts with `prefix`.
     pub(super) fn recorded_gate(&self, prefix: &str) -> Option<&str> {
         self.gates.recorded.keys().find_map(|name| name.strip_prefix(prefix))

@@ -24,6 +24,10 @@ struct Op {
     result: Option<(u64, OpResult)>,
     /// Whether the code polled it while it was pending. Cancellation interrupts only such operations.
     awaited: bool,
+    /// Whether the code last polled it inside a shield. Until its first poll, whether it began there.
+    is_shielded: bool,
+    /// Whether it is a step that a cancellation does not wait for.
+    stops_at_once: bool,
     waker: Option<Waker>,
     /// Present for sleeps and timeouts.
     timer: Option<Timer>,
@@ -61,6 +65,26 @@ pub(super) struct Operations {
     reveals: u64,
     /// The waker of the whole attempt.
     top: Option<Waker>,
+    pub(super) shields: Shields,
+}
+
+/// The futures of [`crate::Flow::shield`].
+#[derive(Default)]
+pub(super) struct Shields {
+    /// The number of shields around the code that is being polled.
+    pub(super) depth: u32,
+    /// Whether all operations have been woken since the last result, to learn whether the code still polls a shield.
+    pub(super) is_probed: bool,
+    /// Whether the code has polled a pending shield since then.
+    pub(super) is_polled: bool,
+}
+
+/// A call without a result that a cancellation reaches.
+pub(super) struct Callee {
+    /// The completion id of its result.
+    pub(super) completion: u32,
+    pub(super) id: String,
+    pub(super) is_awaited: bool,
 }
 
 impl Operations {
@@ -75,6 +99,7 @@ impl Operations {
             next_signal: AwakeableId::FIRST_SIGNAL,
             reveals: 0,
             top: None,
+            shields: Shields::default(),
         }
     }
 
@@ -111,8 +136,58 @@ impl Operations {
         self.outstanding += usize::from(kind != OpKind::Step);
         self.waiting_for.entry(on.clone()).or_default().push_back(op);
         let staged_at = if matches!(on, NotificationId::Completion(_)) { staged_count } else { 0 };
-        self.ops.insert(op, Op { on, kind, staged_at, result: None, awaited: false, waker: None, timer: None });
+        let is_shielded = self.shields.depth > 0;
+        let begun = Op {
+            on,
+            kind,
+            staged_at,
+            result: None,
+            awaited: false,
+            is_shielded,
+            stops_at_once: false,
+            waker: None,
+            timer: None,
+        };
+        self.ops.insert(op, begun);
         op
+    }
+
+    /// Moves an operation whose command the code has issued later than it began.
+    pub(super) fn set_staged_at(&mut self, id: OpId, staged_count: u64) {
+        if let Some(op) = self.ops.get_mut(&id) {
+            op.staged_at = staged_count;
+        }
+    }
+
+    pub(super) fn set_stops_at_once(&mut self, id: OpId) {
+        if let Some(op) = self.ops.get_mut(&id) {
+            op.stops_at_once = true;
+        }
+    }
+
+    pub(super) fn stops_at_once(&self, id: OpId) -> bool {
+        self.ops.get(&id).is_some_and(|op| op.stops_at_once)
+    }
+
+    pub(super) fn is_shielded(&self, id: OpId) -> bool {
+        self.ops.get(&id).is_some_and(|op| op.is_shielded)
+    }
+
+    pub(super) fn awaits_shielded(&self) -> bool {
+        self.ops.values().any(|op| op.is_shielded && op.is_blocking())
+    }
+
+    /// Returns whether the code receives the notification `on` while a shield defers a cancellation.
+    pub(super) fn continues_in_shield(&self, on: &NotificationId) -> bool {
+        self.op_on(on).is_some_and(|op| op.is_shielded || matches!(op.kind, OpKind::Step | OpKind::Timeout))
+    }
+
+    pub(super) fn is_timeout(&self, on: &NotificationId) -> bool {
+        self.op_on(on).is_some_and(|op| op.kind == OpKind::Timeout)
+    }
+
+    pub(super) fn top_waker(&self) -> &Waker {
+        self.top.as_ref().unwrap_or(Waker::noop())
     }
 
     pub(super) fn set_timer(&mut self, id: OpId, timer: Timer) {
@@ -150,6 +225,7 @@ impl Operations {
             return self.ops.remove(&id).and_then(|op| op.result);
         }
         op.awaited = true;
+        op.is_shielded = self.shields.depth > 0;
         // The attempt polls its whole future after each reveal; only inner executors need to be woken.
         op.waker = self.top.as_ref().is_none_or(|top| !top.will_wake(waker)).then(|| waker.clone());
         None
@@ -167,6 +243,10 @@ impl Operations {
             && op.result.is_none()
         {
             self.forget(id, &op);
+            // A timeout inside a shield has dropped the call, and a cancellation must still spare its callee.
+            if let (true, NotificationId::Completion(completion)) = (op.is_shielded, &op.on) {
+                self.children.remove(completion);
+            }
         }
     }
 
@@ -194,6 +274,7 @@ impl Operations {
         }
         op.result = Some((self.reveals, result));
         op.awaited = false;
+        self.shields.is_probed = false;
         if let Some(waker) = op.waker.take() {
             waker.wake();
         }
@@ -227,8 +308,9 @@ impl Operations {
         self.op_on(on).map(|op| op.staged_at)
     }
 
+    /// Returns whether `on` completes a step that the code awaits outside of a shield.
     pub(super) fn is_awaited_step(&self, on: &NotificationId) -> bool {
-        self.op_on(on).is_some_and(|op| op.kind == OpKind::Step && op.awaited)
+        self.op_on(on).is_some_and(|op| op.kind == OpKind::Step && op.awaited && !op.is_shielded)
     }
 
     /// Returns whether an operation other than a step has no result yet.
@@ -262,7 +344,7 @@ impl Operations {
         if let NotificationId::Completion(completion) = op.on { Some(completion) } else { None }
     }
 
-    /// Iterates over the operations that a cancellation would interrupt.
+    /// Iterates over the operations that a cancellation would interrupt, if no shield covered them.
     pub(super) fn interruptible(&self) -> impl DoubleEndedIterator<Item = OpId> {
         self.ops.iter().filter(|(_, op)| op.is_blocking() && op.kind != OpKind::Timeout).map(|(id, _)| *id)
     }
@@ -287,13 +369,19 @@ impl Operations {
         self.callee_ids().find(|op| op.result.is_none()).map(|op| &op.on)
     }
 
-    /// Returns the known ids of the pending calls.
-    pub(super) fn callees(&self) -> Vec<String> {
-        let id = |op: &Op| match &op.result {
-            Some((_, Ok(NotificationResult::InvocationId(id)))) => Some(id.clone()),
-            _ => None,
-        };
-        self.callee_ids().filter_map(id).collect()
+    /// Returns the pending calls outside of shields whose ids are known.
+    pub(super) fn callees(&self) -> Vec<Callee> {
+        let mut callees = Vec::new();
+        for (&completion, id_op) in &self.children {
+            let call = self.op_on(&NotificationId::Completion(completion));
+            let result = self.ops.get(id_op).and_then(|op| op.result.as_ref());
+            if let Some((_, Ok(NotificationResult::InvocationId(id)))) = result
+                && !call.is_some_and(|call| call.is_shielded)
+            {
+                callees.push(Callee { completion, id: id.clone(), is_awaited: call.is_some_and(Op::is_blocking) });
+            }
+        }
+        callees
     }
 
     /// Wakes the steps inside combinators that poll only woken children, such as `FuturesUnordered`.

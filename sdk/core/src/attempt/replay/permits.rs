@@ -63,7 +63,7 @@ impl Replay {
     /// Like [`Replay::may_run`], but first requests a permit of each limit, one after another. Returns `None` if the
     /// step will not run.
     pub(crate) fn may_run_limited(&mut self, op: OpId, completion: u32, limits: &[LimitSpec]) -> Option<bool> {
-        if self.failure.is_some() || self.has_known_result(op) || self.defer_step(op) {
+        if self.failure.is_some() || self.is_barred(op) || self.has_known_result(op) || self.defer_step(op) {
             return None;
         }
         self.permits.polls.set_polled(completion);

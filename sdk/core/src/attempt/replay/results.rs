@@ -49,15 +49,19 @@ pub(super) struct PendingResults {
     events: VecDeque<ResultEvent>,
     /// The steps whose results have no position in the journal yet.
     local: VecDeque<LocalStep>,
+    /// The number of cancellations among `events`.
+    cancels: usize,
 }
 
 impl PendingResults {
     pub(super) fn push(&mut self, event: ResultEvent) {
+        self.cancels += usize::from(event.is_cancel());
         self.events.push_back(event);
     }
 
     #[cfg(feature = "sqlx")]
     pub(super) fn push_front(&mut self, event: ResultEvent) {
+        self.cancels += usize::from(event.is_cancel());
         self.events.push_front(event);
     }
 
@@ -77,8 +81,19 @@ impl PendingResults {
         self.events[place].is_cancel()
     }
 
+    pub(super) fn has_cancel(&self) -> bool {
+        self.cancels > 0
+    }
+
+    /// Iterates over the events in journal order.
+    pub(super) fn events(&self) -> impl Iterator<Item = &ResultEvent> {
+        self.events.iter()
+    }
+
     pub(super) fn remove(&mut self, place: usize) -> Option<ResultEvent> {
-        self.events.remove(place)
+        let event = self.events.remove(place)?;
+        self.cancels -= usize::from(event.is_cancel());
+        Some(event)
     }
 
     pub(super) fn remove_local(&mut self, place: usize) -> Option<LocalStep> {
@@ -102,6 +117,14 @@ impl PendingResults {
             }
         }
         None
+    }
+
+    /// Like [`PendingResults::next`], among the events that pass a cancellation while a shield defers it.
+    pub(super) fn next_in_shield(&self, ops: &Operations) -> Option<usize> {
+        let unplaced = self.local.front().map(|step| step.staged_at);
+        let place = self.find(|event| ops.continues_in_shield(&event.on))?;
+        let at = ops.staged_at(&self.events[place].on)?;
+        unplaced.is_none_or(|step| at <= step).then_some(place)
     }
 
     /// Assigns `flush` to the local steps that have none.

@@ -1,9 +1,9 @@
 //! Determines the order in which the code sees results.
 
-use abide_model::protocol::{Code, NotificationId, RawMessage, SendSignal};
+use abide_model::protocol::{Code, NotificationId, RawMessage};
 use abide_model::table::{Awaiting, JournalRow};
 
-use super::{OpId, Replay, ResultEvent, cancel_signal};
+use super::{Replay, ResultEvent};
 use crate::attempt::compare::mismatch;
 use crate::observer::AwaitPoint;
 
@@ -31,14 +31,20 @@ impl Replay {
     pub(in crate::attempt) fn reveal_next(&mut self) -> bool {
         self.ops.count_reveal();
         self.steps.end_starting();
-        if let Some(place) = self.results.next(&self.ops) {
-            if !self.results.is_cancel(place) {
+        self.review_lost_steps();
+        self.review_withheld_calls();
+        match self.results.next(&self.ops) {
+            Some(place) if self.results.is_cancel(place) => self.advance_cancellation(place),
+            Some(place) => {
                 self.reveal_event(place);
-            } else if !self.reveal_finished_step() {
-                return self.cancel_at(place);
+                true
             }
-            return true;
+            None => self.reveal_uncommitted(),
         }
+    }
+
+    /// Reveals the result of a local step before its commit, if a replay will find it at the same place.
+    pub(super) fn reveal_uncommitted(&mut self) -> bool {
         // A local step is revealed before its commit only if no other result can get an earlier place in the journal.
         let may_be_overtaken = self.ops.has_outstanding();
         // A shared flow with collections receives the changes during its step together with the step's commit.
@@ -46,7 +52,7 @@ impl Replay {
         !may_be_overtaken && !needs_commit && self.reveal_local(0)
     }
 
-    fn reveal_event(&mut self, place: usize) {
+    pub(super) fn reveal_event(&mut self, place: usize) {
         let Some(event) = self.take_event(place) else { return };
         self.journal.reach(event.index);
         self.handled.reveal(event.index);
@@ -60,55 +66,10 @@ impl Replay {
         }
     }
 
-    fn reveal_local(&mut self, place: usize) -> bool {
+    pub(super) fn reveal_local(&mut self, place: usize) -> bool {
         let Some(step) = self.results.remove_local(place) else { return false };
         self.resolve(step.op, step.event.result);
         true
-    }
-
-    /// Reveals a finished step before a cancellation. Its result proves that the cancellation did
-    /// not interrupt it.
-    fn reveal_finished_step(&mut self) -> bool {
-        if let Some(place) = self.results.find(|event| self.ops.is_awaited_step(&event.on)) {
-            self.reveal_event(place);
-            return true;
-        }
-        let place = self.results.find_local(|step| self.ops.is_awaited_step(&step.event.on));
-        place.is_some_and(|place| self.reveal_local(place))
-    }
-
-    /// Applies a cancellation once the ids of all callees are known. Otherwise a callee would keep
-    /// running and hold its key. Returns `false` while an id is in flight.
-    fn cancel_at(&mut self, place: usize) -> bool {
-        let Some(unknown) = self.ops.unknown_callee() else {
-            let cancellation = self.results.remove(place);
-            self.handled.reveal(cancellation.as_ref().map_or(u32::MAX, |event| event.index));
-            #[cfg(feature = "sqlx")]
-            self.postgres.note_cancellation(cancellation, self.ops.interruptible().count());
-            self.cancel();
-            return true;
-        };
-        let arrived = self.results.find(|event| event.on == *unknown);
-        arrived.inspect(|place| self.reveal_event(*place)).is_some()
-    }
-
-    /// Cancels unfinished callees and interrupts all awaited operations.
-    fn cancel(&mut self) {
-        self.observation.set_cancelled();
-        self.outgoing.close_window();
-        for target_invocation_id in self.ops.callees() {
-            let signal = SendSignal { is_propagated: true, ..cancel_signal(target_invocation_id) };
-            let message = RawMessage::new(Code::SEND_SIGNAL, &signal);
-            // Earlier builds did not cancel a callee whose id arrived after the cancellation.
-            if self.journal.difference(0, &message).is_none() {
-                self.stage(message);
-                self.settle();
-            }
-        }
-        let awaited: Vec<OpId> = self.ops.interruptible().collect();
-        for op in awaited {
-            self.resolve(op, Err(crate::error::Terminal::cancelled().failure()));
-        }
     }
 
     /// Reports the current await to the test world. Returns whether the flow has to stand still until it is cancelled.
@@ -152,6 +113,8 @@ impl Replay {
         if self.outgoing.has_flush_in_flight() || has_active_step || self.postponed.has_any {
             return None;
         }
-        polls.without_unpolled(self.ops.awaiting()?)
+        let awaiting = self.ops.awaiting()?;
+        let awaiting = if self.results.has_cancel() { self.awaiting_in_cancellation(awaiting)? } else { awaiting };
+        polls.without_unpolled(awaiting)
     }
 }

@@ -30,6 +30,8 @@ pub(super) struct StepStarts {
 
 struct RunningStep {
     name: Rc<str>,
+    /// Whether a lost attempt may have begun it.
+    is_repeated: bool,
     _monitored: Option<MonitoredStep>,
 }
 
@@ -59,6 +61,14 @@ impl StepStarts {
         self.running.keys().copied()
     }
 
+    pub(super) fn running_name(&self, completion: u32) -> Option<&Rc<str>> {
+        self.running.get(&completion).map(|step| &step.name)
+    }
+
+    pub(super) fn is_repeated(&self, completion: u32) -> bool {
+        self.running.get(&completion).is_some_and(|step| step.is_repeated)
+    }
+
     pub(super) fn remove_running(&mut self, completion: u32) {
         self.running.remove(&completion);
     }
@@ -70,11 +80,17 @@ impl Replay {
         self.outgoing.configure_window(service, handler);
     }
 
-    /// Returns the step's completion id and operation.
-    pub(crate) fn begin_step(&mut self, name: &str) -> (u32, OpId) {
+    /// Returns the step's completion id and operation. A cancellation does not wait for a step that `stops_at_once`.
+    pub(crate) fn begin_step(&mut self, name: &Rc<str>, stops_at_once: bool) -> (u32, OpId) {
         let completion = self.allocate_completion();
         self.claim_step(completion, name);
-        (completion, self.begin(NotificationId::Completion(completion), OpKind::Step))
+        let op = self.begin(NotificationId::Completion(completion), OpKind::Step);
+        if stops_at_once {
+            self.ops.set_stops_at_once(op);
+        } else if let Some(lost) = &mut self.cancellations.lost {
+            lost.note_step(op, name);
+        }
+        (completion, op)
     }
 
     /// Matches a step with its Run entry. Steps are journaled when they end, so they match by id
@@ -94,6 +110,7 @@ impl Replay {
     pub(crate) fn is_postponed(&mut self, op: OpId, completion: u32, name: &str) -> bool {
         self.postponed.is_possible()
             && self.failure.is_none()
+            && !self.is_barred(op)
             && !self.has_known_result(op)
             && !self.defer_step(op)
             && self.postpone_step(completion, name)
@@ -103,7 +120,7 @@ impl Replay {
     /// journaled, and the code is otherwise blocked. The last condition stops a step that is about
     /// to lose a race.
     pub(crate) fn may_run(&mut self, op: OpId, condition: StartCondition) -> bool {
-        if self.failure.is_some() || self.has_known_result(op) || self.defer_step(op) {
+        if self.failure.is_some() || self.is_barred(op) || self.has_known_result(op) || self.defer_step(op) {
             return false;
         }
         let is_eager = condition == StartCondition::Eager;
@@ -124,7 +141,10 @@ impl Replay {
 
     pub(crate) fn step_started(&mut self, completion: u32, name: Rc<str>) {
         let _monitored = self.postponed.monitor.as_ref().map(|monitor| MonitoredStep::start(monitor, &name));
-        self.steps.running.insert(completion, RunningStep { name, _monitored });
+        let is_repeated = self.cancellations.lost.as_mut().is_some_and(|lost| {
+            self.ops.pending_on(&NotificationId::Completion(completion)).is_some_and(|op| lost.forget(op))
+        });
+        self.steps.running.insert(completion, RunningStep { name, is_repeated, _monitored });
     }
 
     pub(crate) fn step_stopped(&mut self, completion: u32) {
@@ -165,11 +185,13 @@ impl Replay {
     }
 
     /// Returns whether the code has seen the whole journal, and no failed step is about to end the attempt.
+    ///
+    /// A cancellation that waits does not count, because [`Replay::is_barred`] stops the steps that it will interrupt.
     fn is_caught_up(&self) -> bool {
         !self.is_replaying()
             && !self.has_failed_step()
             && !self.needs_next_attempt()
-            && self.results.next(&self.ops).is_none()
+            && self.results.next(&self.ops).is_none_or(|place| self.results.is_cancel(place))
     }
 
     /// Lets steps start in the next poll, if any can.

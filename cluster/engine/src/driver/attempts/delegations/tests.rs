@@ -62,6 +62,8 @@ fn start(unique: u128, version: Option<&str>, form: Form) -> StartAttempt {
         last_failure: None,
         retries: None,
         handled_len: 0,
+        lost_len: 0,
+        level: 0,
         partition: PartitionId(0),
         object: target.object(),
         work: Work {
