@@ -96,13 +96,16 @@ impl Account {
             Ok(reference) => reference,
             Err(refused) => {
                 self.balance += amount;
-                cx.run("take back the order", || async { Ok(()) }).await?;
+                cx.shield(cx.run("take back the order", || async { Ok(()) })).await?;
                 return Err(refused.into());
             }
         };
         // The payment settles even if the flow is cancelled.
-        let _ = cx.sleep(SETTLING_TIME).await;
-        cx.run("confirm payment", || async { Ok(()) }).await?;
+        cx.shield(async {
+            cx.sleep(SETTLING_TIME).await?;
+            cx.run("confirm payment", || async { Ok(()) }).await
+        })
+        .await?;
         Ok(Receipt { amount, reference })
     }
 }

@@ -119,7 +119,7 @@ fn cancelled_job_that_waited_through_planned_moves_ends_without_running() {
 }
 
 #[test]
-fn cancelled_job_that_may_have_begun_compensates_in_the_next_slot() {
+fn cancelled_job_that_may_have_begun_repeats_its_step_in_the_next_slot() {
     Trio::run(registry(), async |trio| {
         let ids = send_renders(&trio, 8).await;
         crash_leader(&trio).await;
@@ -129,7 +129,7 @@ fn cancelled_job_that_may_have_begun_compensates_in_the_next_slot() {
 
         let before = begun().len();
         trio.advance(RENDER_TIME + SECOND).await;
-        assert_eq!(begun()[before], format!("undo {number}"));
+        assert_eq!(begun()[before], format!("render {number}"));
     });
 }
 

@@ -76,7 +76,9 @@ fn cancel_at_every_await_reaches_each_await() {
             stages.borrow_mut().push(stage);
         },
     );
-    assert_eq!(stages.into_inner(), [4, 0, 1, 3, 3, 4, 3]);
+    // The callee may commit before or after its cancellation.
+    let stages = stages.into_inner();
+    assert!(matches!(stages[..], [4, 0, 1, 2 | 3, 3, 4, 3]), "{stages:?}");
 }
 
 #[test]
