@@ -8,6 +8,7 @@ mod follow;
 mod http;
 mod outside;
 mod query;
+pub(crate) mod received;
 mod request;
 mod transaction;
 mod tuples;

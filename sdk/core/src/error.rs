@@ -1,7 +1,11 @@
 //! Errors of handlers, steps and calls.
 
+pub(crate) mod journal;
+mod stored;
+
 use std::any::{Any, type_name};
 use std::fmt;
+use std::mem::discriminant;
 use std::time::Duration;
 
 use abide_model::authorization::WITHHELD_MESSAGE;
@@ -10,12 +14,14 @@ use abide_model::error;
 use abide_model::id::InvocationId;
 use abide_model::index::claim;
 pub use abide_model::protocol::CODE_METADATA;
-use abide_model::protocol::{Failure, Metadata};
+use abide_model::protocol::Failure;
 use abide_model::wording::DEADLOCK_INTRODUCTION;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::retry_after::RetryAfter;
+pub use stored::StoredError;
+pub(crate) use stored::{EXACT_ERROR_METADATA, encode_error, verified_exact_form};
 
 /// The metadata key for the JSON of a handler's own error.
 pub const ERROR_METADATA: &str = "abide-error";
@@ -270,6 +276,9 @@ impl SendableStepError {
 /// }
 /// # fn main() {}
 /// ```
+///
+/// The derive keeps the variant with any serde attribute. With an implementation by hand, the error must read back from
+/// its JSON as the same variant. Otherwise callers receive [`CallError::Terminal`], and the node logs a warning.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be the error of a handler",
     label = "a handler's error has to implement `HandlerError`",
@@ -293,9 +302,50 @@ pub trait HandlerError: Serialize + DeserializeOwned + fmt::Display {
     fn __terminal(&self) -> Option<&Terminal> {
         None
     }
+
+    /// Whether the type belongs to a library, so that it reads back and no deploy changes it.
+    #[doc(hidden)]
+    const __IS_FIXED: bool = false;
+
+    /// Decodes the error from the better one of its forms.
+    #[doc(hidden)]
+    #[must_use]
+    fn __decode(stored: StoredError<'_>) -> Option<Self> {
+        match stored.exact.filter(|_| !Self::__IS_FIXED) {
+            Some(exact) => Self::__from_exact(exact).ok(),
+            None => Self::received(stored.code, stored.message, stored.json?),
+        }
+    }
+
+    /// Decodes an error of unknown type, if it has this type or that of a `transparent` variant.
+    #[doc(hidden)]
+    #[must_use]
+    fn __convert(stored: StoredError<'_>) -> Option<Self> {
+        stored.identify()
+    }
+
+    /// Returns the form that names the variant, unless the JSON is that form.
+    #[doc(hidden)]
+    fn __to_exact(&self) -> Option<String> {
+        None
+    }
+
+    /// Reads the result of `__to_exact`.
+    #[doc(hidden)]
+    fn __from_exact(exact: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(exact)
+    }
+
+    /// Returns whether both errors, and the errors that they wrap, are the same variant.
+    #[doc(hidden)]
+    fn __has_variant_of(&self, other: &Self) -> bool {
+        discriminant(self) == discriminant(other)
+    }
 }
 
 impl HandlerError for Terminal {
+    const __IS_FIXED: bool = true;
+
     fn code(&self) -> u16 {
         self.code
     }
@@ -303,7 +353,7 @@ impl HandlerError for Terminal {
 
 /// A handler's error of unknown type, from an untyped call or an attach. [`CallError::typed`]
 /// converts it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct AnyError {
     /// The value of [`HandlerError::code`].
     pub code: u16,
@@ -311,7 +361,47 @@ pub struct AnyError {
     pub message: String,
     /// The error as JSON.
     pub value: serde_json::Value,
+    /// The forms that have arrived. `value` rounds integers above 64 bits, and may not name the variant.
+    forms: Option<Box<ErrorForms>>,
 }
+
+#[derive(Clone, Debug)]
+struct ErrorForms {
+    json: Option<String>,
+    exact: Option<String>,
+}
+
+impl AnyError {
+    /// Creates an error from its parts, for example for a test.
+    #[must_use]
+    pub fn new(code: u16, message: impl Into<String>, value: serde_json::Value) -> Self {
+        Self { code, message: message.into(), value, forms: None }
+    }
+
+    /// Calls `read` with the forms that have arrived, or with `value` if the program has replaced it.
+    pub(crate) fn with_stored<T>(&self, read: impl FnOnce(StoredError<'_>) -> T) -> T {
+        let empty = StoredError { code: self.code, message: &self.message, json: None, exact: None };
+        let forms = self.forms.as_deref();
+        let arrived = forms.map(|it| StoredError { json: it.json.as_deref(), exact: it.exact.as_deref(), ..empty });
+        match arrived.filter(|arrived| value_of(*arrived).as_ref() == Some(&self.value)) {
+            Some(arrived) => read(arrived),
+            None => read(StoredError { json: Some(&self.value.to_string()), ..empty }),
+        }
+    }
+}
+
+fn value_of(stored: StoredError<'_>) -> Option<serde_json::Value> {
+    serde_json::from_str(stored.json.or(stored.exact)?).ok()
+}
+
+/// Compares the public fields.
+impl PartialEq for AnyError {
+    fn eq(&self, other: &Self) -> bool {
+        self.code == other.code && self.message == other.message && self.value == other.value
+    }
+}
+
+impl Eq for AnyError {}
 
 impl fmt::Display for AnyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -331,18 +421,28 @@ impl Serialize for AnyError {
 impl<'de> Deserialize<'de> for AnyError {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let value = serde_json::Value::deserialize(deserializer)?;
-        Ok(Self { code: 500, message: value.to_string(), value })
+        Ok(Self::new(500, value.to_string(), value))
     }
 }
 
 impl HandlerError for AnyError {
+    const __IS_FIXED: bool = true;
+
     fn code(&self) -> u16 {
         self.code
     }
 
     fn received(code: u16, message: &str, json: &str) -> Option<Self> {
-        let value = serde_json::from_str(json).ok()?;
-        Some(Self { code, message: message.to_owned(), value })
+        Self::__decode(StoredError { code, message, json: Some(json), exact: None })
+    }
+
+    fn __decode(stored: StoredError<'_>) -> Option<Self> {
+        let forms = ErrorForms { json: stored.json.map(str::to_owned), exact: stored.exact.map(str::to_owned) };
+        Some(Self { forms: Some(Box::new(forms)), ..Self::new(stored.code, stored.message, value_of(stored)?) })
+    }
+
+    fn __to_exact(&self) -> Option<String> {
+        self.with_stored(|stored| stored.exact.map(str::to_owned))
     }
 }
 
@@ -361,12 +461,8 @@ impl std::error::Error for NoError {}
 impl HandlerError for NoError {}
 
 #[diagnostic::do_not_recommend]
-impl HandlerError for serde_json::Value {}
-
-pub(crate) fn encode_error<E: HandlerError>(error: &E) -> Failure {
-    let json = serde_json::to_string(error);
-    let metadata = json.map(|value| Metadata { key: ERROR_METADATA.to_owned(), value });
-    Failure { code: u32::from(error.code()), message: error.to_string(), metadata: metadata.into_iter().collect() }
+impl HandlerError for serde_json::Value {
+    const __IS_FIXED: bool = true;
 }
 
 /// The error of a call. `E` is the callee's own error.
@@ -416,11 +512,13 @@ impl<E: HandlerError> CallError<E> {
     /// Converts the failure of an invocation.
     #[must_use]
     pub fn from_failure(failure: &Failure) -> Self {
+        let own = StoredError::of(failure).and_then(E::__decode);
+        own.map_or_else(|| Self::without_type(failure), Self::returned)
+    }
+
+    /// Converts a failure that is no error of the type `E`.
+    pub(crate) fn without_type(failure: &Failure) -> Self {
         let Terminal { code, message } = Terminal::of(failure);
-        let own = failure.fact(ERROR_METADATA).and_then(|json| E::received(code, &message, json));
-        if let Some(error) = own {
-            return Self::returned(error);
-        }
         match failure.stable_code() {
             Some(error::INVALID_REQUEST | error::TOO_LARGE) => Self::Rejected { code, message },
             Some(error::OVERLOADED | error::MAILBOX_FULL | error::RATE_LIMITED | error::SHUTTING_DOWN) => {
@@ -437,7 +535,7 @@ impl<E: HandlerError> CallError<E> {
     }
 
     /// Converts an error that a handler has returned. A cancellation has one form, whether the flow had begun or not.
-    fn returned(error: E) -> Self {
+    pub(crate) fn returned(error: E) -> Self {
         match error.__terminal().cloned() {
             Some(Terminal { code, message }) => Self::Terminal { code, message },
             None => Self::Domain(error),
@@ -475,27 +573,6 @@ impl<E: HandlerError> CallError<E> {
             Self::Deadlock { .. } => error::DEADLOCK.0,
             Self::NotFound { .. } => 404,
             Self::OutcomeUnknown(_) => 504,
-        }
-    }
-}
-
-impl CallError<AnyError> {
-    /// Decodes the handler's error as `E`:
-    /// `invocation.attach::<Receipt>().await.map_err(CallError::typed::<BankError>)`. An error of
-    /// another type becomes [`CallError::Terminal`].
-    #[must_use]
-    pub fn typed<E: HandlerError>(self) -> CallError<E> {
-        match self {
-            Self::Domain(AnyError { code, message, value }) => match E::received(code, &message, &value.to_string()) {
-                Some(error) => CallError::returned(error),
-                None => CallError::Terminal { code, message },
-            },
-            Self::Terminal { code, message } => CallError::Terminal { code, message },
-            Self::Rejected { code, message } => CallError::Rejected { code, message },
-            Self::Overloaded { message, retry_after } => CallError::Overloaded { message, retry_after },
-            Self::Deadlock { cycle } => CallError::Deadlock { cycle },
-            Self::NotFound { message } => CallError::NotFound { message },
-            Self::OutcomeUnknown(id) => CallError::OutcomeUnknown(id),
         }
     }
 }

@@ -315,7 +315,7 @@ pub fn answer_result<T: Serialize + 'static, E>(
 
 /// Encodes a handler's own error.
 pub fn failure_of<E: HandlerError>(error: E) -> Failure {
-    let mut failure = crate::error::encode_error(&error);
+    let mut failure = crate::error::encode_error(&crate::calls::received::returned_error(error));
     redact::returned_error(&mut failure.message);
     failure
 }

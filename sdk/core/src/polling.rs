@@ -7,6 +7,7 @@ use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use crate::error::journal::ErrorJournal;
 use crate::json::ValueType;
 
 thread_local! {
@@ -24,6 +25,9 @@ pub(crate) trait PolledFlow: Any {
 
     /// Returns the stored name of the flow's service.
     fn service_name(&self) -> Option<String>;
+
+    /// Returns the records of the errors that the flow has decoded.
+    fn errors(&self) -> &dyn ErrorJournal;
 }
 
 /// Restores the previous flow when dropped, also while a panic unwinds.

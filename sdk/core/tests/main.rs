@@ -11,6 +11,8 @@ mod diagnostics;
 mod eager;
 mod encodings;
 mod failed_flows;
+mod error_forms;
+mod error_replays;
 mod flow;
 mod foreign;
 mod handlers;

@@ -210,6 +210,9 @@ pub fn derive_index_value(item: TokenStream) -> TokenStream {
 /// transactions and timeouts. A callee's error stays itself if it has this type, and enters the `transparent` variant
 /// for its type if there is one. Every other failure enters the `Terminal` variant with its code and message.
 ///
+/// Callers receive the same variant with any serde attribute, such as `tag` or `untagged`. An attribute that drops a
+/// variant with fields, or a required field, does not compile. The parameters of a generic type must serialize.
+///
 /// The trait `HandlerError` has an example.
 #[proc_macro_derive(HandlerError, attributes(code))]
 pub fn derive_handler_error(item: TokenStream) -> TokenStream {

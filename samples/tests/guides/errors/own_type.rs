@@ -121,7 +121,7 @@ async fn error_of_a_transaction_stays_itself_only_with_the_same_type(world: Worl
     let own = client.object::<Session>("s").transact(true).await;
     assert_eq!(own, Err(CallError::Domain(SessionError::Declined(7))));
     let other = client.object::<Session>("s").transact(false).await;
-    assert_eq!(other, Err(terminal(409, "part 1 (Session/b/plug): the plug is busy")));
+    assert_eq!(other, Err(CallError::Domain(SessionError::Plug(PlugError::Busy))));
 }
 
 #[abide::test(bind(Session))]

@@ -27,6 +27,7 @@ mod embedded;
 mod ended_flows;
 mod erasure;
 mod follower_positions;
+mod error_values;
 mod followers;
 mod foreign_futures;
 mod handovers;

@@ -13,6 +13,7 @@ mod cursor;
 mod defaults;
 mod eager;
 mod entries;
+mod errors;
 mod failures;
 mod foreign;
 mod gates;
@@ -143,6 +144,7 @@ pub(crate) struct Replay {
     /// The latest borrow since the state was last seen.
     object_borrow: Option<ObjectBorrow>,
     entries: FlowEntries,
+    errors: Option<Box<errors::ReceivedErrors>>,
     steps: StepStarts,
     postponed: Postponements,
     cancellations: Cancellations,
@@ -207,6 +209,7 @@ impl Replay {
             object: None,
             object_borrow: None,
             entries: FlowEntries::default(),
+            errors: None,
             steps: StepStarts::default(),
             postponed: Postponements::default(),
             cancellations: Cancellations::new(start.level, start.lost_len),
@@ -552,6 +555,9 @@ impl Replay {
     }
 
     fn resolve(&mut self, id: OpId, result: OpResult) {
+        if let Err(failure) = &result {
+            self.note_failure(id, failure);
+        }
         if self.ops.resolve(id, result) {
             // The result may change which steps the code polls.
             self.failures.expire_probe();

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use super::replay::{ObjectAddress, ObjectHolder, Replay};
 use crate::entity::Entity;
+use crate::error::journal::ErrorJournal;
 use crate::json::ValueType;
 use crate::polling::{self, PolledFlow, is_in_step};
 use crate::state::capture::{capture_write, save};
@@ -26,6 +27,10 @@ impl PolledFlow for RefCell<Replay> {
 
     fn service_name(&self) -> Option<String> {
         self.borrow().service.as_ref().map(|service| service.descriptor().name.clone())
+    }
+
+    fn errors(&self) -> &dyn ErrorJournal {
+        self
     }
 }
 

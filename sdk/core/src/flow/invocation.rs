@@ -1,7 +1,9 @@
 //! Other invocations, as a flow sees them.
 
 use std::cell::RefCell;
+use std::future::poll_fn;
 use std::rc::Rc;
+use std::task::{Poll, ready};
 
 use abide_model::id::InvocationId;
 use abide_model::protocol::{Code, InvocationTarget, RawMessage, SendSignal, SignalId, SignalResult, Value};
@@ -11,7 +13,8 @@ use serde::de::DeserializeOwned;
 use super::encode;
 use super::operation::{Awaited, Operation};
 use crate::attempt::replay::{self, Replay};
-use crate::error::Terminal;
+use crate::calls::received;
+use crate::error::{CallError, HandlerError, Terminal};
 
 /// Another invocation, see [`crate::Flow::invocation`].
 #[derive(Clone)]
@@ -32,6 +35,9 @@ impl InvocationHandle {
     }
 
     /// Waits for its result. An invocation that does not exist fails with code 404.
+    ///
+    /// The handler's own error arrives as a [`Terminal`], and `?` restores it in a [derived](macro@crate::HandlerError)
+    /// error type. Use [`Operation::typed`] to match on it.
     pub fn attach<T: DeserializeOwned + 'static>(&self) -> Awaited<T> {
         self.target(Code::ATTACH_INVOCATION)
     }
@@ -74,5 +80,16 @@ impl InvocationHandle {
     /// Cancels the invocation.
     pub fn cancel(&self) {
         self.replay.borrow_mut().stage(replay::cancel_message(self.id.to_string()));
+    }
+}
+
+impl<T> Operation<T> {
+    /// Makes an [attach](InvocationHandle::attach) or an [output](InvocationHandle::output) fail like a call whose own
+    /// error is `E`: `cx.attach::<Receipt>(id).typed::<BankError>().await`.
+    pub fn typed<E: HandlerError>(mut self) -> impl Future<Output = Result<T, CallError<E>>> + Unpin {
+        poll_fn(move |cx| match ready!(self.poll_result(cx)) {
+            Ok(value) => Poll::Ready(Ok(value)),
+            Err(failure) => received::call_error(&failure).map(Err),
+        })
     }
 }

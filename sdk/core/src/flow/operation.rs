@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use abide_model::protocol::NotificationResult;
+use abide_model::protocol::{Failure, NotificationResult};
 use serde::de::DeserializeOwned;
 
 use crate::attempt::replay::{OpId, OpResult, Replay};
@@ -60,24 +60,27 @@ impl<T> Operation<T> {
         };
         Operation { state: self.state, decode }
     }
+
+    /// Polls for the value, or for the failure with all of its metadata.
+    pub(super) fn poll_result(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, Failure>> {
+        let decode = self.decode;
+        let watch = match &mut self.state {
+            OperationState::Begun(watch) => watch,
+            OperationState::Refused(refusal) => {
+                return refusal.take().map_or(Poll::Pending, |refusal| Poll::Ready(Err(refusal.failure())));
+            }
+        };
+        watch.poll(cx).map(|result| {
+            decode(result?).map_err(|reason| Failure::new(500, format!("the value does not fit its type: {reason}")))
+        })
+    }
 }
 
 impl<T> Future for Operation<T> {
     type Output = Result<T, Terminal>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let decode = self.decode;
-        let watch = match &mut self.state {
-            OperationState::Begun(watch) => watch,
-            OperationState::Refused(failure) => {
-                return failure.take().map_or(Poll::Pending, |failure| Poll::Ready(Err(failure)));
-            }
-        };
-        watch.poll(cx).map(|result| match result {
-            Err(failure) => Err(Terminal::of(&failure)),
-            Ok(result) => decode(result)
-                .map_err(|reason| Terminal::new(500, format!("the value does not fit its type: {reason}"))),
-        })
+        self.poll_result(cx).map_err(|failure| Terminal::of(&failure))
     }
 }
 

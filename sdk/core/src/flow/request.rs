@@ -5,7 +5,7 @@ use std::future::{Future, IntoFuture};
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use abide_model::command::Next;
@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 
 use super::operation::{Watch, content};
 use crate::attempt::replay::{self, OpId, Replay};
-use crate::calls::{Caller, InsideCaller, Request, UNENCODABLE};
+use crate::calls::{Caller, InsideCaller, Request, UNENCODABLE, received};
 use crate::error::{CallError, HandlerError, Terminal};
 use crate::wire;
 
@@ -184,11 +184,11 @@ where
     type Output = Result<T, CallError<E>>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.poll_encoded(cx).map(|result| match result {
-            Ok(value) => decoded(&value),
-            Err(CallFault::Failed(failure)) => Err(CallError::from_failure(&failure)),
-            Err(CallFault::Invalid(message)) => Err(CallError::Rejected { code: 400, message }),
-        })
+        match ready!(self.poll_encoded(cx)) {
+            Ok(value) => Poll::Ready(decoded(&value)),
+            Err(CallFault::Failed(failure)) => received::call_error(&failure).map(Err),
+            Err(CallFault::Invalid(message)) => Poll::Ready(Err(CallError::Rejected { code: 400, message })),
+        }
     }
 }
 

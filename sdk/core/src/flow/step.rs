@@ -20,6 +20,7 @@ use super::operation::{Watch, content};
 use crate::attempt::probe::observe;
 use crate::attempt::replay::{JournaledValue, OpId, OpResult, Replay, StartCondition, StepExecution};
 use crate::attempt::{bounded, other_type};
+use crate::calls::received;
 use crate::error::{CallError, HandlerError, Retryable, StepError, Terminal};
 use crate::retry::RetryPolicy;
 use crate::wire::{self, Encoded};
@@ -153,7 +154,8 @@ where
     /// Makes the step fail like a call whose own error is `E`. Call it after the step's other options.
     ///
     /// The error of [`StepError::domain`] becomes [`CallError::Domain`], also in a replay. Any other failure becomes
-    /// [`CallError::Terminal`], and so does a journaled error that no longer decodes as `E`.
+    /// [`CallError::Terminal`], and stays one. An error that the flow has received as `E` must decode in every replay,
+    /// like the value of a step.
     ///
     /// ```
     /// # extern crate abide_sdk as abide;
@@ -170,12 +172,10 @@ where
     /// # fn main() {}
     /// ```
     pub fn typed<E: HandlerError>(mut self) -> impl Future<Output = Result<T, CallError<E>>> + Unpin {
-        let typed = |failure: Failure| match CallError::from_failure(&failure) {
-            same @ (CallError::Domain(_) | CallError::Terminal { .. }) => same,
-            // The other variants would promise that nothing was executed.
-            other => CallError::Terminal { code: other.code(), message: failure.message },
-        };
-        poll_fn(move |cx| self.advance(cx).map_err(typed))
+        poll_fn(move |cx| match std::task::ready!(self.advance(cx)) {
+            Ok(value) => Poll::Ready(Ok(value)),
+            Err(failure) => received::step_error(failure).map(Err),
+        })
     }
 
     /// Runs a part of the action.

@@ -2,7 +2,7 @@
 
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use abide_model::id::Millis;
@@ -71,10 +71,10 @@ impl<T> Future for TransactionFuture<T> {
     type Output = Result<T, TransactionError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.call.poll_encoded(cx).map(|result| match result {
-            Ok(results) => (self.decode)(&results),
-            Err(CallFault::Failed(failure)) => Err(TransactionError::of_failure(&failure)),
-            Err(CallFault::Invalid(message)) => Err(TransactionError::invalid(message)),
-        })
+        match ready!(self.call.poll_encoded(cx)) {
+            Ok(results) => Poll::Ready((self.decode)(&results)),
+            Err(CallFault::Failed(failure)) => TransactionError::received(&failure).map(Err),
+            Err(CallFault::Invalid(message)) => Poll::Ready(Err(TransactionError::invalid(message))),
+        }
     }
 }

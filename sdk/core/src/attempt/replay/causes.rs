@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use abide_model::error::VALUE_TAKEN;
 use abide_model::protocol::{CODE_METADATA, Failure, Metadata, PLACE_METADATA, STACK_METADATA, VALUES_METADATA};
 
-use crate::error::ERROR_METADATA;
+use crate::error::{ERROR_METADATA, EXACT_ERROR_METADATA};
 
 /// Failures that are remembered. Compensations may fail before the flow returns the first error.
 const CAUSES_MAX: usize = 16;
@@ -49,7 +49,7 @@ fn is_same_error(one: &Failure, other: &Failure) -> bool {
 fn is_inherited(entry: &Metadata) -> bool {
     match entry.key.as_str() {
         // Callers decode the flow's own error type, and must not see the source of a private callee.
-        ERROR_METADATA | PLACE_METADATA | STACK_METADATA | VALUES_METADATA => false,
+        ERROR_METADATA | EXACT_ERROR_METADATA | PLACE_METADATA | STACK_METADATA | VALUES_METADATA => false,
         // Most codes promise that nothing ran or that a retry is safe, which is untrue of the flow.
         CODE_METADATA => entry.value == VALUE_TAKEN.to_string(),
         _ => true,

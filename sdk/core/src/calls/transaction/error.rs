@@ -1,10 +1,13 @@
 //! The error of a transaction.
 
+use std::task::Poll;
+
 use abide_model::protocol::Failure;
 use abide_model::transaction::position_in;
 
+use crate::calls::received;
 use crate::calls::request::UNENCODABLE;
-use crate::error::{AnyError, CallError, ERROR_METADATA, HandlerError, IntoTerminal, OrTerminal, Terminal};
+use crate::error::{AnyError, CallError, HandlerError, IntoTerminal, OrTerminal, Terminal};
 use crate::transport::TransportError;
 
 /// The error of a transaction. `?` converts it into a [`Terminal`].
@@ -16,8 +19,6 @@ use crate::transport::TransportError;
 pub struct TransactionError {
     error: Box<CallError<AnyError>>,
     part: Option<u32>,
-    /// The handler's own error. [`AnyError`] would round its integers above 64 bits.
-    domain_json: Option<String>,
 }
 
 impl TransactionError {
@@ -32,8 +33,8 @@ impl TransactionError {
     /// Check [`TransactionError::part`] first if the errors of two parts have the same JSON.
     #[must_use]
     pub fn domain<E: HandlerError>(&self) -> Option<E> {
-        let CallError::Domain(AnyError { code, message, .. }) = &*self.error else { return None };
-        E::received(*code, message, self.domain_json.as_ref()?)
+        let CallError::Domain(error) = &*self.error else { return None };
+        error.decode()
     }
 
     /// HTTP-like code.
@@ -55,11 +56,12 @@ impl TransactionError {
     }
 
     pub(crate) fn of_failure(failure: &Failure) -> Self {
-        Self {
-            error: Box::new(CallError::from_failure(failure)),
-            part: failure.part(),
-            domain_json: failure.fact(ERROR_METADATA).map(str::to_owned),
-        }
+        Self { error: Box::new(CallError::from_failure(failure)), part: failure.part() }
+    }
+
+    /// Like [`TransactionError::of_failure`], in a flow. It is pending after a journal mismatch.
+    pub(crate) fn received(failure: &Failure) -> Poll<Self> {
+        received::call_error(failure).map(|error| Self { error: Box::new(error), part: failure.part() })
     }
 
     pub(super) fn of_transport(error: TransportError) -> Self {
@@ -84,7 +86,7 @@ impl TransactionError {
             }
             CallError::Domain(_) | CallError::Deadlock { .. } | CallError::OutcomeUnknown(_) => None,
         };
-        Self { error: Box::new(error), part, domain_json: None }
+        Self { error: Box::new(error), part }
     }
 
     pub(crate) fn invalid(message: String) -> Self {
