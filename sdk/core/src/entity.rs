@@ -1,8 +1,8 @@
 //! The traits that `#[object]`, `#[service]` and `#[workflow]` implement. You can also implement them manually.
 
 use crate::access::AccessRequest;
+use crate::changed_values::equality::FieldVisitor;
 use crate::descriptor::{Kind, Options};
-use crate::fields::equality::FieldVisitor;
 use crate::fields::{Fields, StateError, StateLayout};
 use crate::index::declaration::IndexDeclarations;
 use crate::payload::Payload;

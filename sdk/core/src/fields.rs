@@ -1,7 +1,5 @@
 //! The types by which an entity describes its stored fields. `state` has the rules that load and store them.
 
-pub(crate) mod equality;
-
 pub use abide_model::table::Fields;
 
 use crate::redact::{hides_values, without_value};

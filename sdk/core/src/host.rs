@@ -17,7 +17,6 @@ pub use crate::attempt::{
     Attempt, AttemptError, AttemptStart, Clock, Execution, LatestState, ObjectVersion, Progress, RehearsalReport,
     RetryReport, STEP_FAILURES_METADATA, StateSender, StepProbe, StoredJournal, Weight, blocking, monitor,
 };
-pub use crate::changed_values::{ChangedValue, changed_values};
 pub use crate::collection::fit::{CollectionField, EntryFit, collection_fields};
 pub use crate::collection::inline::inline_entries;
 pub use crate::collection::source::EntrySource;

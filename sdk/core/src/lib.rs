@@ -55,8 +55,8 @@
 //! `.await`, a flow commits its changes and messages with an `Err` too, so it can undo what it has committed before.
 //!
 //! State, arguments and step results are stored as JSON, which has no NaN and no infinity. Writing one fails with the
-//! name of the field. So does a value that does not decode. One that loads as another value, such as `Some(None)`, is
-//! stored with a warning. `HashMap` and `HashSet` work in all of them. Their order differs in every
+//! name of the field. So does a value that does not decode. So does a variant of an untagged enum that would load as
+//! another one. `HashMap` and `HashSet` work in all of them. Their order differs in every
 //! replay, so sort the entries before a flow acts on each.
 //!
 //! A handler's input and output have a JSON Schema if their types provide one, as numbers, strings, lists and maps do.

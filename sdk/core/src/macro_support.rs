@@ -1,5 +1,6 @@
 //! Items used by macro-generated code. Not part of the public API.
 
+mod checked;
 pub mod error;
 mod indexes;
 mod type_of;
@@ -14,6 +15,7 @@ pub use serde;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use self::checked::{Unchecked, WithCheck, WithDebug};
 pub use self::indexes::{EmptyStates, StoredIndexOptions, define_index};
 pub use self::type_of::{Decodable, NotDecodable, NotRecodable, Recodable, TypeOf};
 pub use crate::access::AccessRequest;
@@ -21,6 +23,10 @@ pub use crate::attempt::scope::{
     AwaitOperand, BorrowGuard, HelperGuard, at_await, awaited, begin_borrow, enter_helper, hand_over,
 };
 pub use crate::calls::{Callable, Caller, InsideCaller, Request};
+pub use crate::changed_values::AsDebug;
+pub use crate::changed_values::equality::{
+    DebugPair, EncodablePair, EquatablePair, FieldPair, FieldVisitor, OpaquePair,
+};
 pub use crate::collection::page::{answer_page, as_stream};
 pub use crate::descriptor::{HandlerDescriptor, HandlerResult, Kind, Options, Rate};
 pub use crate::entity::{Entity, Keyed, Object, Service, Workflow};
@@ -29,7 +35,6 @@ pub use crate::error::NoError;
 pub use crate::executor::{Handlers, KeptHandlers};
 pub use crate::fields::Fields;
 pub use crate::fields::StateError;
-pub use crate::fields::equality::{EquatablePair, FieldPair, FieldVisitor, OpaquePair};
 pub use crate::fields::{FieldNames, StateLayout};
 pub use crate::flow::Flow;
 pub use crate::index::declaration::{IndexDeclaration, IndexDeclarations, UnfitIndex};
@@ -47,6 +52,7 @@ pub use crate::state::saving::{
 pub use crate::transport::TypedHandler;
 use crate::transport::TypedHandlers;
 pub use crate::turn::{Read, Turn};
+use crate::wire::ResultCheck;
 use crate::{redact, wire};
 
 /// Result of [`Handlers::flow`].
@@ -261,14 +267,9 @@ pub fn typed_request<C: Caller, T, E>(
 pub fn with_argument<A: Serialize + DeserializeOwned, C, T, E>(
     mut request: Request<C, T, E>,
     argument: &A,
+    as_debug: AsDebug<A>,
 ) -> Request<C, T, E> {
-    request.input = wire::Encoded::verified(argument);
-    if request.input.as_ref().is_ok_and(|input| input.is_changed) {
-        crate::changed_values::report(
-            &request.target.service,
-            &format!("the argument of `{}`", request.target.handler),
-        );
-    }
+    request.input = wire::Encoded::verified_with(argument, as_debug);
     request
 }
 
@@ -297,8 +298,8 @@ pub fn no_argument(handler: &str, input: &Bytes) -> Result<(), Failure> {
 ///
 /// # Errors
 /// A 500 when the value does not encode.
-pub fn answer<T: Serialize + 'static>(handler: &str, value: T) -> HandlerResult {
-    wire::encode_result(handler, &value).map_err(|reason| Failure::new(500, format!("result of `{handler}`: {reason}")))
+pub fn answer<T: Serialize + 'static>(handler: &str, value: T, check: Option<ResultCheck<T>>) -> HandlerResult {
+    wire::encode_result(&value, check).map_err(|reason| Failure::new(500, format!("result of `{handler}`: {reason}")))
 }
 
 /// Encodes the result of a fallible handler. `failure` is [`failure_of`].
@@ -309,8 +310,9 @@ pub fn answer_result<T: Serialize + 'static, E>(
     handler: &str,
     result: Result<T, E>,
     failure: fn(E) -> Failure,
+    check: Option<ResultCheck<T>>,
 ) -> HandlerResult {
-    answer(handler, result.map_err(failure)?)
+    answer(handler, result.map_err(failure)?, check)
 }
 
 /// Encodes a handler's own error.

@@ -23,9 +23,6 @@ pub(crate) trait PolledFlow: Any {
     /// Records the type of a value that the flow has encoded as `json`.
     fn add_type(&self, json: &str, value_type: ValueType);
 
-    /// Returns the stored name of the flow's service.
-    fn service_name(&self) -> Option<String>;
-
     /// Returns the records of the errors that the flow has decoded.
     fn errors(&self) -> &dyn ErrorJournal;
 }

@@ -29,12 +29,14 @@ pub(crate) struct TypeProof {
     variants: Vec<VariantId>,
     /// Whether `migrate` runs before the type is decoded.
     pub(crate) has_migration: bool,
+    /// The fields of an object that hold an untagged enum. They can change although their JSON stays.
+    pub(crate) untagged_fields: Vec<&'static str>,
 }
 
 impl TypeProof {
     pub(crate) fn of<T: Serialize + DeserializeOwned>() -> Rc<Self> {
         Self::cached(|| {
-            let round_trip = |json: &str| Encoding::of(&serde_json::from_str::<T>(json).ok()?, true).ok();
+            let round_trip = |json: &str| Encoding::of(&serde_json::from_slice::<T>(json.as_bytes()).ok()?, true).ok();
             Self::new(&derived_shape::<T>(), &round_trip)
         })
     }

@@ -1,5 +1,6 @@
 //! The structure of the JSON that a type accepts. Nodes publish it, so its serialized form must stay readable.
 
+mod buffers;
 mod origin;
 mod probe;
 mod trace;
@@ -7,6 +8,7 @@ mod trace;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::buffers::BufferedParts;
 pub(crate) use self::origin::derived_name;
 pub(crate) use self::probe::sample_text;
 pub(crate) use self::trace::{derived_shape, saw_log, saw_map, shape_of};

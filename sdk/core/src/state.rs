@@ -8,7 +8,7 @@
 //! | `writer` | changes only the fields that the handler changed |
 //! | `upgrade` | stores defaults and migrations with the first write |
 //! | `readers` | records which code can read the result |
-//! | `read_back` | refuses a value that cannot load, unless `proof` covers its type |
+//! | `read_back` | refuses a value that cannot load or would change its meaning, unless `proof` covers its type |
 //! | `reuse` | keeps the earlier JSON of a large field that still matches |
 
 mod assumed;
@@ -39,6 +39,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::fields::{Fields, StateError};
+use crate::json::marked::{Author, MarkReader};
+use crate::json::marks::has_marks;
 
 /// The bounds on an object's struct: it converts to and from stored fields, and has a default value.
 #[diagnostic::on_unimplemented(
@@ -71,7 +73,13 @@ pub fn encode_fields<S: Serialize>(state: &S) -> Result<Fields, StateError> {
 /// # Errors
 /// [`StateError`] naming the field that does not fit.
 pub fn decode_fields<S: DeserializeOwned>(fields: &Fields) -> Result<S, StateError> {
-    S::deserialize(decode::FieldsDeserializer { fields }).map_err(StateError::new::<S>)
+    let decode = |marks: Option<&MarkReader>| S::deserialize(decode::FieldsDeserializer { fields, marks });
+    if fields.values().any(|json| has_marks(json))
+        && let Some(state) = MarkReader::run(Author::Any, |marks| decode(Some(marks)))
+    {
+        return Ok(state);
+    }
+    decode(None).map_err(StateError::new::<S>)
 }
 
 #[derive(Debug)]

@@ -17,10 +17,6 @@ impl WarnedSubjects {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).contains(&subject.map(str::to_owned))
     }
 
-    pub(crate) fn list(&self) -> BTreeSet<[String; 2]> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
     /// Returns whether the warning is due.
     pub(crate) fn insert(&self, subject: [&str; 2]) -> bool {
         let mut subjects = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -8,14 +8,17 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::changed_values::{AsDebug, ValuePair, buffered_parts, other_variant_reason};
 use crate::decoding::{record_losses, undecoded};
 use crate::json::losses::recode_losses;
-use crate::json::{Recode, Scan, Sets, ValueType, ignored_members, loads_changed, may_serialize_again, recode};
+use crate::json::marked::{self, Author};
+use crate::json::marks::Mark;
+use crate::json::{Recode, Scan, Sets, ValueType, ignored_members, may_serialize_again, read_back, recode};
 use crate::proof::TypeProof;
 use crate::random_defaults::suspects;
 use crate::redact::without_value;
-use crate::warned::WarnedSubjects;
-use crate::{changed_values, panics, polling};
+use crate::shape::shape_of;
+use crate::{panics, polling};
 
 /// Most levels of lists and objects that `serde_json` decodes.
 const DEPTH_MAX: usize = 127;
@@ -24,10 +27,12 @@ const DEPTH_MAX: usize = 127;
 #[derive(Default)]
 pub(crate) struct Encoded {
     pub(crate) bytes: Bytes,
-    /// The reason why `bytes` would not load.
+    /// The reason why `bytes` would not load, or would load with another meaning.
     pub(crate) loss: Option<String>,
-    /// Whether `bytes` load as another value.
+    /// Whether `bytes` load with any difference if their marks are ignored. Journals number their refusals by it.
     pub(crate) is_changed: bool,
+    /// Whether `is_changed` does not show the `loss`.
+    pub(crate) has_hidden_loss: bool,
     /// Whether the value contains NaN or an infinity.
     pub(crate) has_lost_number: bool,
     /// The hash sets in the value; collected during replay only.
@@ -42,35 +47,59 @@ impl Encoded {
         let scan = if needs_scan { scan(value, &json, None).unwrap_or_default() } else { Scan::default() };
         let loss = scan.lost_number().or_else(|| excess_depth(&json));
         let has_lost_number = scan.non_finite.count > 0;
-        Ok(Self { bytes: json.into(), loss, is_changed: false, has_lost_number, sets: scan.sets })
+        let json = if scan.null_somes > 0 { with_marks(value, &json, &scan, false).unwrap_or(json) } else { json };
+        Ok(Self { bytes: json.into(), loss, has_lost_number, sets: scan.sets, ..Self::default() })
     }
 
-    /// Like [`Encoded::new`], and checks that the bytes load.
+    /// Like [`Encoded::new`], and checks that the bytes load with the same meaning.
     pub(crate) fn verified<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, String> {
+        Self::verified_with(value, None)
+    }
+
+    /// Like [`Encoded::verified`]. `as_debug` shows more variants of untagged enums.
+    pub(crate) fn verified_with<T: Serialize + DeserializeOwned>(
+        value: &T,
+        as_debug: AsDebug<T>,
+    ) -> Result<Self, String> {
         let json = to_json(value)?;
         // A `Serialize` that consumes its value may panic in a second pass, which leaves nothing to compare.
-        let decode_only = || serde_json::from_str::<T>(&json).map(|_| false);
+        let decode_only = || serde_json::from_slice::<T>(json.as_bytes()).err().map(decoding_loss);
         let Some(scan) = scan(value, &json, Some(recode::<T>)) else {
-            return Ok(Self { loss: decode_only().err().map(decoding_loss), bytes: json.into(), ..Self::default() });
+            return Ok(Self { loss: decode_only(), bytes: json.into(), ..Self::default() });
         };
-        let mut loss = scan.lost_number();
-        let mut is_changed = false;
-        if loss.is_none() && !TypeProof::of::<T>().covers(&scan.composition) {
-            match catch_unwind(AssertUnwindSafe(|| loads_changed(value, &json))).unwrap_or_else(|_| decode_only()) {
-                Ok(differs) => is_changed = differs,
-                Err(error) => loss = Some(decoding_loss(error)),
+        let mut encoded =
+            Self { loss: scan.lost_number(), has_lost_number: scan.non_finite.count > 0, ..Self::default() };
+        let mut marked = None;
+        if encoded.loss.is_none() && !TypeProof::of::<T>().covers(&scan.composition) {
+            match catch_unwind(AssertUnwindSafe(|| encoded.compare(value, &json, &scan, as_debug))) {
+                Ok(Ok(with_marks)) => marked = with_marks,
+                Ok(Err(error)) => encoded.loss = Some(decoding_loss(error)),
+                Err(_) => encoded.loss = decode_only(),
             }
         }
-        Ok(Self { bytes: json.into(), loss, is_changed, has_lost_number: scan.non_finite.count > 0, sets: scan.sets })
+        Ok(Self { bytes: marked.unwrap_or(json).into(), sets: scan.sets, ..encoded })
     }
 
-    /// Like [`Encoded::verified`], and warns if the value of a step loads as another one.
-    pub(crate) fn in_step<T: Serialize + DeserializeOwned>(value: &T) -> Result<Self, String> {
-        let encoded = Self::verified(value)?;
-        if encoded.is_changed {
-            changed_values::report_in_step::<T>();
+    /// Compares `value` with its copy. Returns `json` with marks if the type needs them.
+    fn compare<T: Serialize + DeserializeOwned>(
+        &mut self,
+        value: &T,
+        json: &str,
+        scan: &Scan,
+        as_debug: AsDebug<T>,
+    ) -> serde_json::Result<Option<String>> {
+        let (mut copy, is_changed) = read_back(value, json)?;
+        self.is_changed = is_changed;
+        let needs_marks = scan.null_somes > 0 && Scan::of(&copy, false).null_somes < scan.null_somes;
+        let marked = needs_marks.then(|| with_marks(value, json, scan, false)).flatten();
+        if let Some(marked) = &marked {
+            copy = marked::from_slice(marked.as_bytes(), Author::Any)?;
         }
-        Ok(encoded)
+        if is_changed || as_debug.is_some() {
+            self.loss = ValuePair::new([value, &copy], as_debug).change(is_changed);
+            self.has_hidden_loss = self.loss.is_some() && !is_changed;
+        }
+        Ok(marked)
     }
 
     /// Returns the bytes, unless they would not load.
@@ -103,6 +132,11 @@ fn to_json<T: Serialize>(value: &T) -> Result<String, String> {
     serde_json::to_string(value).map_err(|error| error.to_string())
 }
 
+#[cold]
+fn with_marks<T: Serialize>(value: &T, json: &str, scan: &Scan, with_numbers: bool) -> Option<String> {
+    scan.marks.apply(json, with_numbers, &|| serde_json::to_string(value).ok())
+}
+
 /// Serializes `value` again, or returns `None` if the first pass has consumed it. `recode` is present if `T` can be
 /// decoded. In a build that aborts, the scan is empty unless `json` may contain NaN, or a set that a replay compares.
 fn scan<T: Serialize>(value: &T, json: &str, recode: Option<Recode>) -> Option<Scan> {
@@ -130,31 +164,72 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Bytes, String> {
     Encoded::new(value)?.lossless()
 }
 
-/// Encodes the result of a handler; `()` is an empty body. NaN and infinities become `null`, which HTTP callers can
-/// read.
-pub(crate) fn encode_result<T: Serialize + 'static>(handler: &str, value: &T) -> Result<Bytes, String> {
+/// Returns the reason why `json` cannot be an argument in a batch or a transaction, which drop the mark of a whole one.
+pub(crate) fn loss_as_item(json: &[u8]) -> Option<String> {
+    let reason = "it is a `Some` around a `null`, which would arrive as `None`; make it a member of a struct";
+    Mark::trailing(json).map(|_| reason.to_owned())
+}
+
+/// The check of a result whose type a Rust caller can decode.
+pub struct ResultCheck<T> {
+    pub(crate) as_debug: AsDebug<T>,
+    pub(crate) is_other_variant: fn(&T, &str, AsDebug<T>) -> bool,
+}
+
+/// Encodes the result of a handler; `()` is an empty body.
+///
+/// No result is refused for its meaning, because an HTTP client may read it well. Marks give a Rust caller NaN and
+/// infinities, and keep it from decoding another variant.
+pub(crate) fn encode_result<T: Serialize + 'static>(value: &T, check: Option<ResultCheck<T>>) -> Result<Bytes, String> {
     if TypeId::of::<T>() == TypeId::of::<()>() {
         return Ok(Bytes::new());
     }
-    let json = to_json(value)?;
+    let mut json = to_json(value)?;
     if panics::can_be_caught() && json.contains("null") {
-        warn_of_lost_number(handler, type_name::<T>(), &|| Scan::of(value, false));
+        // A `Serialize` that consumes an iterator may panic in this second pass.
+        let marked = catch_unwind(AssertUnwindSafe(|| {
+            let scan = Scan::of(value, false);
+            (scan.null_somes + scan.non_finite.count > 0).then(|| with_marks(value, &json, &scan, true))?
+        }));
+        json = marked.ok().flatten().unwrap_or(json);
+    }
+    if check.is_some_and(|check| !is_simple::<T>() && (check.is_other_variant)(value, &json, check.as_debug)) {
+        json = json.trim_ascii_end().to_owned() + &Mark::OtherVariant.text();
     }
     Ok(json.into())
 }
 
-fn warn_of_lost_number(handler: &str, result: &str, scan: &dyn Fn() -> Scan) {
-    static WARNED: WarnedSubjects = WarnedSubjects::new();
-    // A `Serialize` that consumes an iterator may panic in this second pass.
-    let is_lost = catch_unwind(AssertUnwindSafe(scan)).is_ok_and(|scan| scan.non_finite.count > 0);
-    if is_lost && WARNED.insert([handler, result]) {
-        tracing::warn!(handler, result, "a result contains NaN or an infinity, which its caller receives as `null`");
-    }
+/// Lets the compiler remove the search for untagged enums from numbers and strings.
+#[inline]
+fn is_simple<T>() -> bool {
+    type_name::<T>().len() <= "usize".len() || type_name::<T>() == type_name::<String>()
+}
+
+/// Returns the reason why `key` would stand for another key of a map.
+#[inline]
+pub(crate) fn loss_as_key<K: Serialize + DeserializeOwned>(key: &K) -> Option<String> {
+    let is_untagged = !is_simple::<K>() && !buffered_parts(shape_of::<K>).untagged_types.is_empty();
+    let is_other = is_untagged && to_json(key).is_ok_and(|json| is_other_variant(key, &json, None));
+    is_other.then(|| format!("in its key, {}", other_variant_reason()))
+}
+
+/// Returns whether `json`, the encoding of `value`, loads as another variant of an untagged enum.
+pub(crate) fn is_other_variant<T: Serialize + DeserializeOwned>(value: &T, json: &str, as_debug: AsDebug<T>) -> bool {
+    let compare = || {
+        let copy = marked::from_slice(json.as_bytes(), Author::Handler).ok()?;
+        ValuePair::new([value, &copy], as_debug).other_variant()
+    };
+    !buffered_parts(shape_of::<T>).untagged_types.is_empty()
+        && catch_unwind(AssertUnwindSafe(|| polling::outside(compare))).is_ok_and(|change| change.is_some())
 }
 
 /// Returns the value in a body. An empty body is `null`; `()` is read from any body.
 pub(crate) fn parse<T: DeserializeOwned + 'static>(bytes: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(json_for::<T>(bytes)).map_err(|error| undecoded(&error))
+    parse_from(Author::Any, bytes)
+}
+
+fn parse_from<T: DeserializeOwned + 'static>(author: Author, bytes: &[u8]) -> Result<T, String> {
+    marked::from_slice(json_for::<T>(bytes), author).map_err(|error| undecoded(&error))
 }
 
 fn json_for<T: 'static>(bytes: &[u8]) -> &[u8] {
@@ -163,7 +238,23 @@ fn json_for<T: 'static>(bytes: &[u8]) -> &[u8] {
 
 /// Like [`parse`]. A flow also warns of random defaults, and a check before a deploy of the members that `T` ignores.
 pub(crate) fn decode<T: DeserializeOwned + 'static>(bytes: &[u8]) -> Result<T, String> {
-    let value = parse(bytes)?;
+    decode_from(Author::Any, bytes)
+}
+
+/// Like [`decode`], for the result of a handler.
+pub(crate) fn decode_result<T: DeserializeOwned + 'static>(bytes: &[u8]) -> Result<T, String> {
+    decode_from(Author::Handler, bytes)
+}
+
+pub(crate) fn decode_from<T: DeserializeOwned + 'static>(author: Author, bytes: &[u8]) -> Result<T, String> {
+    // A caller with another type, such as `serde_json::Value`, reads the JSON as an HTTP client does.
+    if bytes.ends_with(b"\t")
+        && Mark::trailing(bytes) == Some(Mark::OtherVariant)
+        && !buffered_parts(shape_of::<T>).untagged_types.is_empty()
+    {
+        return Err(other_variant_reason());
+    }
+    let value = parse_from(author, bytes)?;
     record_losses(json_for::<T>(bytes), ignored_members::<T>);
     suspects::examine::<T>(bytes);
     Ok(value)
@@ -256,7 +347,7 @@ mod tests {
         for (text, is_changed) in [("ada", false), (" Null", true), ("adams", true)] {
             let name = || Name(text.to_owned(), Cell::new(false));
             assert_eq!(Encoded::verified(&name()).unwrap().is_changed, is_changed);
-            encode_result("get", &(name(), ())).unwrap();
+            encode_result(&(name(), ()), None).unwrap();
         }
         assert_eq!(REPEATS.get(), 0);
     }
@@ -298,8 +389,8 @@ mod tests {
 
     #[test]
     fn unit_is_an_empty_body() {
-        assert_eq!(encode_result("get", &()), Ok(Bytes::new()));
-        assert_eq!(encode_result("get", &None::<u8>), Ok(Bytes::from_static(b"null")));
+        assert_eq!(encode_result(&(), None), Ok(Bytes::new()));
+        assert_eq!(encode_result(&None::<u8>, None), Ok(Bytes::from_static(b"null")));
         assert_eq!(decode::<()>(b""), Ok(()));
         assert_eq!(decode::<Option<u8>>(b""), Ok(None));
         assert!(decode::<u8>(b"").is_err());

@@ -81,14 +81,6 @@ pub(crate) fn warnings_after(subject: &str, work: impl FnOnce()) -> usize {
 }
 
 #[test]
-fn result_with_nan_becomes_null_and_warns_once() {
-    for (value, expected) in [(None, 0), (Some(f64::NAN), 1), (Some(f64::INFINITY), 1)] {
-        let answer = || assert_eq!(macro_support::answer("average", [value]).unwrap(), "[null]");
-        assert_eq!(warnings_after("average", answer), expected);
-    }
-}
-
-#[test]
 fn write_that_drops_an_unknown_member_warns_once() {
     let service = basket();
     let before = stored("lines", r#"[{"count":1,"note":"gift"},{"count":2,"note":null}]"#);

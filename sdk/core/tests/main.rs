@@ -19,6 +19,7 @@ mod handlers;
 #[cfg(feature = "http")]
 mod http;
 mod machine;
+mod meanings;
 mod non_finite;
 mod old_journals;
 mod random;

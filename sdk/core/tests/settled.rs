@@ -1,4 +1,4 @@
-//! Values that load as another one.
+//! Values that a decoder changes on purpose.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -37,15 +37,15 @@ fn padded() -> Name {
 }
 
 /// Runs turns as the host does.
-struct LoadedObject {
+pub(crate) struct LoadedObject {
     service: Arc<dyn Executable>,
     instance: Box<dyn Instance>,
     baseline: Baseline,
-    stored: Fields,
+    pub(crate) stored: Fields,
 }
 
 impl LoadedObject {
-    fn new<T: Handlers>(stored: Fields) -> Self {
+    pub(crate) fn new<T: Handlers>(stored: Fields) -> Self {
         Self::load(Arc::new(abide::Executor::<T>::new()), stored)
     }
 
@@ -58,7 +58,7 @@ impl LoadedObject {
         Self { service, instance, baseline: Baseline::default(), stored }
     }
 
-    fn try_turn(&mut self, handler: &str) -> Result<String, String> {
+    pub(crate) fn try_turn(&mut self, handler: &str) -> Result<String, String> {
         let service = &*self.service;
         self.baseline.take(service, &*self.instance, &self.stored).unwrap();
         let mut cx = Turn::new(TurnStart { id: id(), key: None, headers: vec![], now: Millis(0), seed: 0 });
@@ -71,7 +71,7 @@ impl LoadedObject {
         Ok(serde_json::from_slice(&result.unwrap()).unwrap_or_default())
     }
 
-    fn turn(&mut self, handler: &str) -> String {
+    pub(crate) fn turn(&mut self, handler: &str) -> String {
         self.try_turn(handler).unwrap()
     }
 }
@@ -124,10 +124,6 @@ lobby!(
     MigratedLobby {}
 );
 lobby!(#[object] FlatLobby { #[serde(flatten)] rest: BTreeMap<String, Name> });
-lobby!(
-    #[object]
-    Foyer {}
-);
 
 #[test]
 fn changed_field_becomes_its_copy_and_skipped_fields_stay() {
@@ -139,7 +135,7 @@ fn changed_field_becomes_its_copy_and_skipped_fields_stay() {
         // The second round assigns values whose JSON is stored already.
         for turns in [2, 4] {
             lobby.turn("enter");
-            assert_eq!(lobby.turn("visit"), format!("Ada|None|false|{turns}"));
+            assert_eq!(lobby.turn("visit"), format!("Ada|Some(None)|false|{turns}"));
             assert_eq!(lobby.stored["guest"], r#"{"name":"Ada "}"#);
         }
     }
@@ -152,8 +148,8 @@ fn prepared_object_with_a_replaced_field_is_prepared_once_per_load() {
         lobby.turns += 100;
     });
     lobby.turn("enter");
-    assert_eq!(lobby.turn("visit"), "Ada|None|true|101");
-    assert_eq!(lobby.turn("visit"), "Ada|None|true|102");
+    assert_eq!(lobby.turn("visit"), "Ada|Some(None)|true|101");
+    assert_eq!(lobby.turn("visit"), "Ada|Some(None)|true|102");
 }
 
 #[test]
@@ -176,14 +172,6 @@ fn unchanged_field_that_is_not_stored_yet_must_load() {
     let stored = [("visits".to_owned(), json(1))].into();
     let mut lobby = LoadedObject::prepared::<Lobby>(stored, |lobby| lobby.guest.name = padded());
     assert!(lobby.try_turn("visit").unwrap_err().contains("field `guest`"));
-}
-
-#[test]
-fn field_that_loads_as_another_value_warns_once() {
-    let mut foyer = LoadedObject::new::<Foyer>(Fields::new());
-    for (handler, expected) in [("visit", 0), ("enter", 2), ("enter", 2)] {
-        assert_eq!(warnings_after("Foyer", || drop(foyer.turn(handler))), expected);
-    }
 }
 
 #[object]
@@ -222,15 +210,14 @@ fn enrol_and_replay() -> String {
 }
 
 #[test]
-fn flow_accepts_changed_values_in_every_place_and_warns_of_each() {
-    assert_eq!(warnings_after("Roster", || assert_eq!(enrol_and_replay(), "[true,true,true,true]")), 4);
+fn flow_accepts_changed_values_in_every_place_without_a_warning() {
+    assert_eq!(warnings_after("Roster", || assert_eq!(enrol_and_replay(), "[true,true,true,true]")), 0);
 }
 
 #[test]
 fn journaled_refusals_of_values_that_load_today_replay() {
     REFUSES_SPACES.set(true);
-    // Each warning comes once, so the log must be installed before this flow too.
-    warnings_after("Roster", || assert_eq!(enrol_and_replay(), "[false,false,false,false]"));
+    assert_eq!(enrol_and_replay(), "[false,false,false,false]");
 }
 
 #[object]

@@ -70,7 +70,9 @@ fn method(handler: &HandlerMethod, caller: &TokenStream) -> TokenStream {
         Some(argument) => {
             let parameter = &argument.name;
             let ty = &argument.ty;
-            let request = quote_spanned!(ty.span()=> #support::with_argument::<#ty, _, _, _>(#request, &#parameter));
+            let debug = crate::outline::as_debug(ty);
+            let request =
+                quote_spanned!(ty.span()=> #support::with_argument::<#ty, _, _, _>(#request, &#parameter, #debug));
             (quote!(, #parameter: #ty), request)
         }
         None => (quote!(), request),

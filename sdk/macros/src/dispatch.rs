@@ -236,17 +236,22 @@ impl HandlerMethod {
         // A method call could resolve to a trait method, such as `Handlers::turn` or `Into::into`.
         let called = quote!(#entity::#ident(&#mutable #receiver, cx #pass)#wait);
         let answered = match &self.signature.returns {
-            Returns::Plain(None) => quote!(#support::answer(#name, #called)),
-            Returns::Plain(Some(ty)) => quote_spanned!(ty.span()=> #support::answer(#name, #called)),
+            Returns::Plain(None) => quote!(#support::answer(#name, #called, ::core::option::Option::None)),
+            Returns::Plain(Some(ty)) => {
+                let variants = outline::result_check(ty);
+                quote_spanned!(ty.span()=> #support::answer(#name, #called, #variants))
+            }
             Returns::Fallible { parts: Some(parts), .. } => {
                 let (value, error) = &**parts;
                 let check = quote_spanned!(error.span()=> #support::failure_of::<#error>);
-                quote_spanned!(value.span()=> #support::answer_result(#name, #called, #check))
+                let variants = outline::result_check(value);
+                quote_spanned!(value.span()=> #support::answer_result(#name, #called, #check, #variants))
             }
             Returns::Fallible { whole, parts: None } => {
                 let check =
                     quote_spanned!(whole.span()=> #support::failure_of::<<#whole as #support::Fallible>::Error>);
-                quote_spanned!(whole.span()=> #support::answer_result(#name, #called, #check))
+                let variants = outline::result_check(&quote!(<#whole as #support::Fallible>::Value));
+                quote_spanned!(whole.span()=> #support::answer_result(#name, #called, #check, #variants))
             }
         };
         quote!(#(#[cfg(#conditions)])* #pattern => { #read #answered })

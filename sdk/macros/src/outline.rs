@@ -2,7 +2,7 @@
 //! deploy.
 
 use proc_macro2::{Delimiter, Ident, TokenStream, TokenTree};
-use quote::{ToTokens as _, quote};
+use quote::{ToTokens, quote};
 use syn::{FnArg, ImplItemFn, LitStr, Pat};
 
 use crate::dispatch::HandlerMethod;
@@ -106,6 +106,27 @@ pub(crate) fn add_defaults(ty: &syn::Type) -> TokenStream {
             (&#support::TypeOf::<#ty>(::core::marker::PhantomData)).with_defaults(input)
         };
     }
+}
+
+/// Generates the expression that gives the check of an argument the `Debug` of `ty`.
+pub(crate) fn as_debug(ty: &impl ToTokens) -> TokenStream {
+    let support = quote!(::abide::__private::macro_support);
+    quote!({
+        #[allow(unused_imports)]
+        use #support::{Unchecked as _, WithDebug as _};
+        (&#support::TypeOf::<#ty>(::core::marker::PhantomData)).as_debug()
+    })
+}
+
+/// Generates the expression for the check of a result of the type `ty`.
+pub(crate) fn result_check(ty: &impl ToTokens) -> TokenStream {
+    let support = quote!(::abide::__private::macro_support);
+    quote!({
+        #[allow(unused_imports)]
+        use #support::{Unchecked as _, WithCheck as _, WithDebug as _};
+        let __type = &#support::TypeOf::<#ty>(::core::marker::PhantomData);
+        __type.result_check(__type.as_debug())
+    })
 }
 
 /// Generates the method for `entity`. `named` pairs each handler with a name under which it is registered.

@@ -70,7 +70,10 @@ pub(crate) fn comparison(item: &ItemStruct) -> TokenStream {
         let conditions: Vec<_> = field.attrs.iter().filter(|attribute| attribute.path().is_ident("cfg")).collect();
         comparisons.push(quote! {
             #(#conditions)*
-            __visit(#name, &|| (&#support::FieldPair([&self.#ident, &__copy.#ident])).are_equal());
+            {
+                let __pair = &#support::FieldPair([&self.#ident, &__copy.#ident]);
+                __visit(#name, &|| __pair.are_equal(), __pair.values(__pair.as_debug()));
+            }
         });
         swaps.push(quote! {
             #(#conditions)*
@@ -84,7 +87,7 @@ pub(crate) fn comparison(item: &ItemStruct) -> TokenStream {
 
         #[allow(deprecated, unused_imports)]
         fn __compare(&self, __copy: &Self, __visit: #support::FieldVisitor<'_>) {
-            use #support::{EquatablePair as _, OpaquePair as _};
+            use #support::{DebugPair as _, EncodablePair as _, EquatablePair as _, OpaquePair as _};
             #(#comparisons)*
         }
 

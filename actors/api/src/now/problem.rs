@@ -99,8 +99,6 @@ pub enum ProblemKind {
     Subscription,
     /// An import from Restate has not finished. Counts invocations, up to 2,000 per partition.
     Import,
-    /// A written value loads as another one. Counts nothing.
-    ChangedValue,
     /// Running steps were cut off within the last hour, so they run again. Counts the steps that are known.
     CutOff,
     /// Invocations of a handler have waited for a key, a slot or a permit. Counts invocations.
@@ -142,7 +140,6 @@ impl ProblemKind {
             Self::Backlog => "ops/manual/src/operate/alerts.md#abidequeuegrowing",
             Self::Rejected => "ops/manual/src/operate/alerts.md#abiderequestsrejected",
             Self::Mailbox => "ops/manual/src/reference/limits.md#mailboxes",
-            Self::ChangedValue => "ops/manual/src/guides/state.md#stored-and-refused-values",
             Self::Import => "ops/manual/src/operate/import.md",
             Self::CutOff => "ops/manual/src/reference/deploys.md#steps-that-are-cut-off",
             Self::ClosedLimit => "ops/manual/src/guides/limits.md",
@@ -181,7 +178,6 @@ impl ProblemKind {
             | Self::StaleSchedule
             | Self::Index
             | Self::Projection
-            | Self::ChangedValue
             | Self::Unknown => None,
         }
     }

@@ -548,23 +548,13 @@ pub(crate) struct Activities {
     /// The ids of the deployments on which the node runs attempts.
     #[prost(string, repeated, tag = "3")]
     pub(crate) busy_deployments: Vec<String>,
-    #[prost(message, repeated, tag = "4")]
-    pub(crate) changed_values: Vec<ChangedValueReport>,
+    // Earlier releases send the tag 4.
     #[prost(message, repeated, tag = "5")]
     pub(crate) interruptions: Vec<abide_host::containment::InterruptionReport>,
     #[prost(message, repeated, tag = "6")]
     pub(crate) unfinished: Vec<crate::activity::UnfinishedReport>,
     #[prost(message, repeated, tag = "7")]
     pub(crate) requests: Vec<crate::activity::RequestReport>,
-}
-
-/// See [`abide_sdk::host::ChangedValue`].
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
-pub(crate) struct ChangedValueReport {
-    #[prost(string, tag = "1")]
-    pub(crate) service: String,
-    #[prost(string, tag = "2")]
-    pub(crate) place: String,
 }
 
 /// The response to a successful [`Join`].

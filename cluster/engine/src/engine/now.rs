@@ -1,7 +1,6 @@
 //! Summarizes current problems and activity across all partitions.
 
 mod backlogs;
-mod changed_values;
 mod deadlocks;
 mod duplicates;
 mod erasures;
@@ -107,7 +106,6 @@ impl Overview {
         let Survey { tally, mut mailboxes, letters, schedules, erasures } = survey;
         let mut now = Now { at: Time(clock::now()), ..Now::default() };
         let silences = silence::rows(reports.iter().flat_map(|(_, report)| report.silent.clone()), now.at);
-        let changed = changed_values::rows(reports.iter().flat_map(|(_, report)| &report.changed_values).collect());
         let interruptions = interruptions::rows(reports.iter().flat_map(|(_, report)| &report.interruptions));
         let waiting: Vec<_> = reports.iter().flat_map(|(_, report)| report.unfinished.clone()).collect();
         let requests: Vec<_> = reports.iter().flat_map(|(_, report)| report.requests.clone()).collect();
@@ -152,8 +150,7 @@ impl Overview {
         now.handlers = with_activity(tally.handlers(), activity.into_iter().map(|(_, report)| report).collect());
         let backlogs = backlogs::add(&mut now, &waiting);
         let unfinished = erasures::rows(erasures, now.at);
-        let others =
-            [backlogs, rejections::rows(&requests), silences, changed, interruptions, unfinished, indexes, projections];
+        let others = [backlogs, rejections::rows(&requests), silences, interruptions, unfinished, indexes, projections];
         for mut rows in failed.into_iter().chain(others).chain(self.stranded(&tally).await) {
             rows.sort_by_key(|row| (row.severity, Reverse(row.count)));
             let rows = truncated(&mut now, rows, ROWS_MAX);
@@ -286,7 +283,6 @@ impl Overview {
             requests: activity.report_requests(),
             silent: silence::own(steps, self.inspection.deployments.silent_handlers(), clock::now()),
             busy_deployments: self.inspection.deployments.busy_deployments(),
-            changed_values: changed_values::own(&self.registry),
             interruptions: self.router.host().containment().interruptions().recent(clock::now()),
         }
     }

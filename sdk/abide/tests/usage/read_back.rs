@@ -2,6 +2,7 @@
 
 mod conversions;
 mod deploys;
+mod meanings;
 mod refusals;
 mod saves;
 

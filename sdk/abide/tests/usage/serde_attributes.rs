@@ -1,4 +1,5 @@
-//! With any serde attribute, handlers get the value that the JSON loads as. Only a value that cannot load is refused.
+//! With any serde attribute, handlers get the value that the JSON loads as. A value is refused if it cannot load, or
+//! would change its meaning.
 //!
 //! Seeded random handlers write samples, once without reloads and once with them. A model compares the values by
 //! `Debug`, because serde cannot show its own losses.

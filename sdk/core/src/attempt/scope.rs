@@ -25,10 +25,6 @@ impl PolledFlow for RefCell<Replay> {
         self.borrow_mut().add_type(json, value_type);
     }
 
-    fn service_name(&self) -> Option<String> {
-        self.borrow().service.as_ref().map(|service| service.descriptor().name.clone())
-    }
-
     fn errors(&self) -> &dyn ErrorJournal {
         self
     }

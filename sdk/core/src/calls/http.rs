@@ -278,7 +278,7 @@ impl Transport for HttpTransport {
 
     fn send_batch(&self, requests: Vec<OutgoingRequest>) -> BoxFuture<'_, Vec<Result<Accepted, TransportError>>> {
         let start = requests.first().map_or(Start::Now, |request| request.start);
-        Box::pin(self.batch(requests, send_suffix(start), accepted))
+        Box::pin(self.batch(requests, send_suffix(start), |result, _| accepted(result)))
     }
 
     fn attach(&self, id: InvocationId) -> BoxFuture<'_, Result<Bytes, TransportError>> {

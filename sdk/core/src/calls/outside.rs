@@ -328,7 +328,7 @@ fn rejected<E>(message: String) -> CallError<E> {
 }
 
 pub(super) fn decoded<T: DeserializeOwned + 'static, E>(bytes: &[u8]) -> Result<T, CallError<E>> {
-    wire::decode(bytes).map_err(|reason| CallError::Terminal {
+    wire::decode_result(bytes).map_err(|reason| CallError::Terminal {
         code: 500,
         message: format!("the result is not a `{}`: {reason}", std::any::type_name::<T>()),
     })

@@ -25,7 +25,7 @@ use crate::fields::Fields;
 use crate::json::Recode;
 use crate::polling;
 use crate::state::{capture, nan};
-use crate::wire::Encoded;
+use crate::wire::{self, Encoded};
 
 /// Keys at each end of a map that are checked against its key type.
 const SAMPLED_KEYS: u32 = 8;
@@ -70,8 +70,6 @@ pub(crate) struct CollectionState {
     replaced: Option<CollectionId>,
     /// The first change that cannot be stored. The next save fails with it.
     fault: Option<Failure>,
-    /// Whether an entry loads as another value. The next save warns, because it knows the field.
-    pub(crate) has_changed_value: bool,
     /// Decodes and encodes an entry. A save that is no write sets it, if the entries have `Serialize`.
     pub(crate) recode: Option<Recode>,
     /// The field in which the last save found it.
@@ -196,11 +194,16 @@ impl CollectionHandle {
 
     /// Encodes a value. An error fails the next save, because the methods of collections are infallible.
     pub(super) fn encode<T: Serialize + DeserializeOwned>(&self, value: &T) -> Option<Bytes> {
-        let encoded = Encoded::verified(value);
-        if encoded.as_ref().is_ok_and(|entry| entry.is_changed) {
-            self.lock().has_changed_value = true;
+        self.check(Encoded::verified(value).and_then(admit))
+    }
+
+    /// Like [`CollectionHandle::encode`], for the key of a new entry.
+    pub(super) fn encode_key<K: Serialize + DeserializeOwned>(&self, key: &K) -> Option<Bytes> {
+        let bytes = self.check(key::encode(key))?;
+        match wire::loss_as_key(key) {
+            None => Some(bytes),
+            loss => self.check(admit(Encoded { bytes, loss, has_hidden_loss: true, ..Encoded::default() })),
         }
-        self.check(encoded.and_then(admit))
     }
 
     pub(super) fn check(&self, encoded: Result<Bytes, impl std::fmt::Display>) -> Option<Bytes> {

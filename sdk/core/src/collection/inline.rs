@@ -17,6 +17,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::key;
+use crate::json::marks::with_mark;
 
 /// Bounds of the bytes that one commit moves to rows. Replay repeats the choice, so journals depend on these three
 /// numbers.
@@ -127,7 +128,9 @@ pub fn inline_entries(field: &[u8], is_log: bool, row_key: Option<&[u8]>) -> BTr
     let read_map = |rest| -> Option<PendingEntries> {
         let encode = |name: &str| if has_quoted_keys { key::from_json(name) } else { key::encode(name) };
         let entries = serde_json::from_str::<BTreeMap<String, &RawValue>>(rest).ok()?.into_iter();
-        entries.map(|(name, value)| Some((encode(&name).ok()?, Some(value.get().to_owned().into())))).collect()
+        entries
+            .map(|(name, value)| Some((encode(&name).ok()?, Some(with_mark(rest, value.get()).to_owned().into()))))
+            .collect()
     };
     let rest = CollectionId::referred_with_rest_by(field).and_then(|_| rest_of(str::from_utf8(field).ok()?).ok());
     let entries = rest.and_then(|rest| if is_log { read_runs(rest).ok() } else { read_map(rest) });
@@ -137,11 +140,15 @@ pub fn inline_entries(field: &[u8], is_log: bool, row_key: Option<&[u8]>) -> BTr
 /// Reads the rest of a log.
 pub(super) fn read_runs(rest: &str) -> serde_json::Result<PendingEntries> {
     let runs = serde_json::from_str::<BTreeMap<u64, Vec<&RawValue>>>(rest)?;
-    Ok(runs.into_iter().flat_map(|(first, values)| (first..=u64::MAX).zip(values)).map(log_entry).collect())
+    Ok(runs.into_iter().flat_map(|(first, values)| (first..=u64::MAX).zip(values)).map(log_entry(rest)).collect())
 }
 
-pub(super) fn log_entry((index, value): (u64, &RawValue)) -> (Bytes, Option<Bytes>) {
-    (Bytes::copy_from_slice(&index_key(index)), Some(Bytes::copy_from_slice(value.get().as_bytes())))
+/// Returns the function that copies an entry out of `list`.
+pub(super) fn log_entry(list: &str) -> impl Fn((u64, &RawValue)) -> (Bytes, Option<Bytes>) {
+    move |(index, value)| {
+        let json = with_mark(list, value.get());
+        (Bytes::copy_from_slice(&index_key(index)), Some(Bytes::copy_from_slice(json.as_bytes())))
+    }
 }
 
 /// Returns the JSON of a plain list.
@@ -200,7 +207,7 @@ mod tests {
     #[test]
     fn chunk_of_tiny_entries_fits_in_a_turn_beside_the_largest_field() {
         let value = RawValue::from_string("0".to_owned()).unwrap();
-        let mut pending: PendingEntries = (0..20_000).map(|index| log_entry((index, &value))).collect();
+        let mut pending: PendingEntries = (0..20_000).map(|index| log_entry(value.get())((index, &value))).collect();
         let inline = InlineEntries::new(String::new(), &pending);
         let chunk = inline.take_chunk(&mut pending, &mut chunk_bytes(STATE_VALUE_BYTES_MAX));
         assert!(!pending.is_empty());

@@ -207,7 +207,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Log<T> {
             FieldEntries::Plain(list) => {
                 let values = serde_json::from_str::<Vec<&RawValue>>(list)?;
                 values.iter().try_for_each(|value| nan::from_slice::<T>(value.get().as_bytes()).map(drop))?;
-                Ok((0..).zip(values).map(inline::log_entry).collect())
+                Ok((0..).zip(values).map(inline::log_entry(list)).collect())
             }
         };
         let handle = CollectionHandle::load(deserializer, true, check_log_entry::<T>, read)

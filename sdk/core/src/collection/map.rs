@@ -19,7 +19,7 @@ use super::key;
 use super::range::MapRange;
 use super::stored_order::{StoredOrder, encode_bound};
 use crate::json::dropped::{RecodedValue, count_dropped_values};
-use crate::json::{Structure, ValueType, is_same, recode};
+use crate::json::{Structure, ValueType, is_same, marks, recode};
 use crate::polling;
 use crate::proof::TypeProof;
 use crate::state::merge::{entry_shape, merge_entry};
@@ -148,7 +148,7 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
     /// Sets the value of `key`, and returns the previous one. A previous value that does not fit `V` is logged, and
     /// yields `None`.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let key = self.handle.check(key::encode(&key))?;
+        let key = self.handle.encode_key(&key)?;
         let value = self.handle.encode(&value)?;
         self.replace(key, Some(value))
     }
@@ -189,7 +189,8 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         // A handwritten `Serialize` may consume its value, which the caller is about to receive.
         let encode = || {
             let copy = if TypeProof::of::<V>().is_plain { None } else { Some(nan::from_slice::<V>(&old).ok()?) };
-            serde_json::to_string(copy.as_ref().unwrap_or(&replaced)).ok()
+            let value = copy.as_ref().unwrap_or(&replaced);
+            if marks::has_marks(&old) { marks::to_string(value) } else { serde_json::to_string(value) }.ok()
         };
         if old.contains(&b'{')
             && let Ok(stored) = str::from_utf8(&old)
@@ -299,11 +300,11 @@ impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Deserialize<'de>
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let read = |entries: FieldEntries<'_>| match entries {
             FieldEntries::Plain(map) => {
-                serde_json::Deserializer::from_str(map).deserialize_map(PlainMap::<K, V>(PhantomData))
+                serde_json::Deserializer::from_str(map).deserialize_map(PlainMap::<K, V>(map, PhantomData))
             }
             // These values may be overwritten or migrated like those in rows, so they need not fit.
             FieldEntries::Rest(map) => {
-                serde_json::Deserializer::from_str(map).deserialize_map(PlainMap::<K, IgnoredAny>(PhantomData))
+                serde_json::Deserializer::from_str(map).deserialize_map(PlainMap::<K, IgnoredAny>(map, PhantomData))
             }
         };
         let handle = CollectionHandle::load(deserializer, false, check_map_entry::<K, V>, read)
@@ -312,10 +313,10 @@ impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Deserialize<'de>
     }
 }
 
-/// Reads a stored `BTreeMap` or `HashMap`.
-struct PlainMap<K, V>(PhantomData<(K, V)>);
+/// Reads a stored `BTreeMap` or `HashMap`, whose text it holds.
+struct PlainMap<'a, K, V>(&'a str, PhantomData<(K, V)>);
 
-impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Visitor<'de> for PlainMap<K, V> {
+impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Visitor<'de> for PlainMap<'de, K, V> {
     type Value = PendingEntries;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -327,7 +328,7 @@ impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Visitor<'de> for
         while let Some((key, value)) = map.next_entry::<K, &RawValue>()? {
             nan::from_slice::<V>(value.get().as_bytes()).map_err(A::Error::custom)?;
             let key = key::encode(&key).map_err(A::Error::custom)?;
-            entries.insert(key, Some(Bytes::copy_from_slice(value.get().as_bytes())));
+            entries.insert(key, Some(Bytes::copy_from_slice(marks::with_mark(self.0, value.get()).as_bytes())));
         }
         Ok(entries)
     }

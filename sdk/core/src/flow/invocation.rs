@@ -58,7 +58,7 @@ impl InvocationHandle {
         replay.stage(RawMessage::new(code, &target));
         let op = replay.begin_completion(completion);
         drop(replay);
-        Operation::new(&self.replay, op)
+        Operation::new(&self.replay, op).of_handler()
     }
 
     /// Sends a signal. An invocation that has ended or not yet started does not receive it.

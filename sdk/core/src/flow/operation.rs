@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use crate::attempt::replay::{OpId, OpResult, Replay};
 use crate::attempt::scope;
 use crate::error::Terminal;
+use crate::json::marked::Author;
 use crate::wire;
 
 /// A pending sleep.
@@ -24,7 +25,8 @@ pub type Awaited<T> = Operation<T>;
 #[must_use = "an operation's result has to be awaited"]
 pub struct Operation<T> {
     state: OperationState,
-    decode: fn(NotificationResult) -> Result<T, String>,
+    author: Author,
+    decode: fn(Author, NotificationResult) -> Result<T, String>,
 }
 
 enum OperationState {
@@ -35,13 +37,23 @@ enum OperationState {
 
 impl<T: DeserializeOwned + 'static> Operation<T> {
     pub(super) fn new(replay: &Rc<RefCell<Replay>>, op: OpId) -> Self {
-        Self { state: OperationState::Begun(Watch::new(replay, op)), decode: |result| wire::decode(&content(result)) }
+        let decode = |author, result| wire::decode_from(author, &content(result));
+        Self { state: OperationState::Begun(Watch::new(replay, op)), author: Author::Any, decode }
+    }
+
+    /// Declares that the value is the result of a handler.
+    pub(super) fn of_handler(self) -> Self {
+        Self { author: Author::Handler, ..self }
     }
 }
 
 impl<T> Operation<T> {
     pub(super) fn refused(failure: Terminal) -> Self {
-        Self { state: OperationState::Refused(Some(failure)), decode: |_| Err("nothing was begun".to_owned()) }
+        Self {
+            state: OperationState::Refused(Some(failure)),
+            author: Author::Any,
+            decode: |_, _| Err("nothing was begun".to_owned()),
+        }
     }
 
     /// Returns `None` if the operation never started.
@@ -54,16 +66,16 @@ impl<T> Operation<T> {
 
     /// Maps a void result to `None`. A JSON `null` is still a value.
     pub(super) fn optional<V: DeserializeOwned + 'static>(self) -> Operation<Option<V>> {
-        let decode = |result| match result {
+        let decode = |author, result| match result {
             NotificationResult::Void(_) => Ok(None),
-            result => wire::decode(&content(result)).map(Some),
+            result => wire::decode_from(author, &content(result)).map(Some),
         };
-        Operation { state: self.state, decode }
+        Operation { state: self.state, author: self.author, decode }
     }
 
     /// Polls for the value, or for the failure with all of its metadata.
     pub(super) fn poll_result(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, Failure>> {
-        let decode = self.decode;
+        let Self { author, decode, .. } = *self;
         let watch = match &mut self.state {
             OperationState::Begun(watch) => watch,
             OperationState::Refused(refusal) => {
@@ -71,7 +83,7 @@ impl<T> Operation<T> {
             }
         };
         watch.poll(cx).map(|result| {
-            decode(result?).map_err(|reason| Failure::new(500, format!("the value does not fit its type: {reason}")))
+            decode(author, result?).map_err(|reason| Failure::new(500, format!("the value does not fit its type: {reason}")))
         })
     }
 }

@@ -193,7 +193,7 @@ where
 }
 
 fn decoded<T: DeserializeOwned + 'static, E>(value: &[u8]) -> Result<T, CallError<E>> {
-    wire::decode(value).map_err(|reason| CallError::Terminal {
+    wire::decode_result(value).map_err(|reason| CallError::Terminal {
         code: 500,
         message: format!("the result is not a `{}`: {reason}", std::any::type_name::<T>()),
     })

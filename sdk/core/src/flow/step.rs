@@ -191,7 +191,7 @@ where
     /// Journals the result of the action, unless the step will be retried.
     fn journal(&self, begun: &Begun, since: Millis, result: Result<T, StepError>) {
         let result = match result {
-            Ok(value) => Encoded::in_step(&value)
+            Ok(value) => Encoded::verified(&value)
                 .and_then(Encoded::lossless)
                 .map_err(|reason| Failure::new(500, format!("the result of step `{}`: {reason}", self.name))),
             Err(error) => match error.into_final() {

@@ -225,6 +225,6 @@ fn lock(output: &Mutex<StepOutput>) -> MutexGuard<'_, StepOutput> {
 }
 
 fn encode<E: Serialize + DeserializeOwned>(entry: &E) -> Result<Bytes, Terminal> {
-    let encoded = Encoded::in_step(entry).and_then(Encoded::lossless);
+    let encoded = Encoded::verified(entry).and_then(Encoded::lossless);
     encoded.map_err(|reason| Terminal::new(500, format!("the entry does not encode: {reason}")))
 }

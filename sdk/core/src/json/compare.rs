@@ -6,6 +6,8 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::marks::without_marks;
+
 /// Nesting depth below which only equal texts match. `serde_json` decodes no deeper.
 pub(super) const DEPTH_MAX: usize = 128;
 
@@ -41,15 +43,15 @@ impl Sets {
 }
 
 pub(super) fn hash(json: &str) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(json)
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(without_marks(json))
 }
 
 /// Returns whether two texts encode the same value. Objects, and the arrays of `issued` that are in `sets`, match in
-/// any order.
+/// any order. Marks do not count, because the journals of earlier releases lack them.
 pub(crate) fn equivalent(recorded: &[u8], issued: &[u8], sets: &Sets) -> bool {
     recorded == issued
         || match (str::from_utf8(recorded), str::from_utf8(issued)) {
-            (Ok(recorded), Ok(issued)) => matches(recorded, issued, sets, DEPTH_MAX),
+            (Ok(recorded), Ok(issued)) => matches(&without_marks(recorded), &without_marks(issued), sets, DEPTH_MAX),
             _ => false,
         }
 }

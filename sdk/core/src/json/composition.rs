@@ -31,6 +31,26 @@ impl Composition {
         other.variants.iter().for_each(|variant| self.list(*variant));
     }
 
+    /// Returns the name of an enum if `read` lacks one of its variants, and has another one instead.
+    pub(crate) fn replaced_variant(&self, read: &Self) -> Option<&'static str> {
+        self.exchanged(read).find(|(lost, new)| lost.index != new.index).map(|(lost, _)| lost.of)
+    }
+
+    /// Returns the name of a type with a variant or a tuple that has more elements in `read`.
+    pub(crate) fn extended_tuple(&self, read: &Self) -> Option<&'static str> {
+        let is_extended = |(lost, new): &(VariantId, VariantId)| lost.index == new.index && lost.len < new.len;
+        self.exchanged(read).find(is_extended).map(|(lost, _)| lost.of)
+    }
+
+    /// Pairs the variants that only this value has with those of the same type that only `read` has.
+    fn exchanged(&self, read: &Self) -> impl Iterator<Item = (VariantId, VariantId)> {
+        let lost = self.variants.iter().filter(|variant| !read.variants.contains(variant));
+        lost.flat_map(move |lost| {
+            let added = read.variants.iter().filter(move |new| new.of == lost.of && !self.variants.contains(new));
+            added.map(move |new| (*lost, *new))
+        })
+    }
+
     /// Adds the variant of `value`, which serde does not report for an untagged enum.
     pub(super) fn add_discriminant<T>(&mut self, value: &T) {
         // A borrowed `Cow` equals the owned one that is read back.

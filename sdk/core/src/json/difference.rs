@@ -20,7 +20,7 @@ const PAIRED_MEMBERS_MAX: usize = 2_000;
 pub(crate) type Recode = fn(&str) -> Option<String>;
 
 pub(crate) fn recode<T: Serialize + DeserializeOwned>(json: &str) -> Option<String> {
-    let value: T = serde_json::from_str(if json.is_empty() { "null" } else { json }).ok()?;
+    let value: T = serde_json::from_slice(if json.is_empty() { b"null" } else { json.as_bytes() }).ok()?;
     serde_json::to_string(&value).ok()
 }
 

@@ -6,6 +6,8 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
+use super::marks::with_mark;
+
 pub(crate) fn member_text(name: &str, value: &str) -> String {
     format!("{}:{value}", serde_json::Value::from(name))
 }
@@ -43,6 +45,11 @@ pub(crate) fn parse_elements(json: &str) -> Option<Vec<&str>> {
     Some(elements.into_iter().map(RawValue::get).collect())
 }
 
+/// Like [`parse_elements`], but each element keeps its mark.
+pub(crate) fn marked_elements(json: &str) -> Option<Vec<&str>> {
+    Some(parse_elements(json)?.into_iter().map(|element| with_mark(json, element)).collect())
+}
+
 /// The members of a JSON object as raw texts. Their order matters to types such as `IndexMap`.
 #[derive(Default)]
 pub(crate) struct Members<'a> {
@@ -53,6 +60,15 @@ pub(crate) struct Members<'a> {
 impl<'a> Members<'a> {
     pub(crate) fn parse(json: &'a str) -> Option<Self> {
         serde_json::from_str(json).ok()
+    }
+
+    /// Like [`Members::parse`], but each value keeps its mark.
+    pub(crate) fn parse_marked(json: &'a str) -> Option<Self> {
+        let mut members = Self::parse(json)?;
+        for value in members.ordered.iter_mut().map(|(_, value)| value).chain(members.by_name.values_mut()) {
+            *value = with_mark(json, value);
+        }
+        Some(members)
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&'a str> {

@@ -26,11 +26,6 @@ impl Encoding {
         scan.composition.add_discriminant(value);
         Self { json, scan }
     }
-
-    fn of_decoded<T: Serialize + DeserializeOwned>(json: &str) -> serde_json::Result<Self> {
-        let value: T = serde_json::from_str(json)?;
-        Ok(Self::with_variant(&value, serde_json::to_string(&value)?, json))
-    }
 }
 
 /// Returns whether a check may serialize the value of `json` again. Only that shows whether a `null` stands for NaN.
@@ -39,19 +34,21 @@ pub(crate) fn may_serialize_again(json: &str) -> bool {
     panics::can_be_caught() || json.contains("null")
 }
 
-/// Returns whether `json`, the encoding of `value`, loads as another value.
+/// Decodes `json`, the encoding of `value` without marks. Returns the copy, and whether serde shows any difference.
 ///
 /// Journals have refusals of such values. A replay finds them through this function, so it must not become more lenient.
-pub(crate) fn loads_changed<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> serde_json::Result<bool> {
-    let read = Encoding::of_decoded::<T>(json)?;
+pub(crate) fn read_back<T: Serialize + DeserializeOwned>(value: &T, json: &str) -> serde_json::Result<(T, bool)> {
+    let copy: T = serde_json::from_slice(json.as_bytes())?;
+    let read = Encoding::with_variant(&copy, serde_json::to_string(&copy)?, json);
     let written = Encoding::with_variant(value, json.to_owned(), json);
     if is_same(json, &read.json) && written.scan.composition.digest == read.scan.composition.digest {
-        return Ok(false);
+        return Ok((copy, false));
     }
     // An encoding with a random part, such as an encrypted one, cannot be compared.
-    Ok(if may_serialize_again(json) {
+    let differs = if may_serialize_again(json) {
         serde_json::to_string(value).is_ok_and(|again| is_same(json, again))
     } else {
         recode::<T>(json).is_some_and(|again| is_same(&read.json, again))
-    })
+    };
+    Ok((copy, differs))
 }

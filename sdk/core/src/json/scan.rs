@@ -6,10 +6,11 @@ use serde::Serialize;
 use serde::ser::{self, Serializer};
 use serde_json::{Error, Result};
 
-use super::Sets;
 use super::composition::{Composition, digest};
 use super::conversions::{ConversionSearch, search_conversions};
 use super::difference::Structs;
+use super::marks::NullMarks;
+use super::{ComparedParts, RAW_VALUE, Sets};
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct NonFiniteCounts {
@@ -58,6 +59,11 @@ pub(crate) struct Scan {
     pub(crate) non_finite_kinds: NonFiniteCounts,
     /// The number of `Some(None)` and other `Some` values that are written as `null`.
     pub(crate) null_somes: usize,
+    pub(crate) marks: NullMarks,
+    /// Whether the next string is the text of a `RawValue`.
+    is_raw: bool,
+    /// Present after [`Scan::for_comparison`].
+    pub(crate) compared: Option<Box<ComparedParts>>,
     /// The hash sets, if requested.
     pub(crate) sets: Option<Sets>,
     /// The structs, if requested.
@@ -69,17 +75,58 @@ impl Scan {
     /// Scans a value that has been encoded.
     pub(crate) fn of<T: Serialize + ?Sized>(value: &T, with_sets: bool) -> Self {
         let mut scan = Self { sets: with_sets.then(Sets::default), ..Self::default() };
+        scan.read(value);
+        scan
+    }
+
+    /// Scans a value for the comparison with its copy. `untagged_types` names the untagged enums in its type.
+    pub(crate) fn for_comparison<T: Serialize + ?Sized>(value: &T, untagged_types: &[&'static str]) -> Self {
+        let compared = Some(Box::new(ComparedParts::new(untagged_types)));
+        let mut scan = Self { sets: Some(Sets::default()), compared, ..Self::default() };
+        scan.read(value);
+        scan.begin_part("");
+        scan
+    }
+
+    #[inline]
+    fn read<T: Serialize + ?Sized>(&mut self, value: &T) {
+        let with_sets = self.sets.is_some();
         let mut serialize = |conversions| {
-            scan.conversions = conversions;
-            let has_failed = value.serialize(scan.enter::<T>()).is_err();
-            scan.composition.is_irregular |= has_failed || scan.conversions.is_found() || scan.null_somes > 0;
+            self.conversions = conversions;
+            let has_failed = value.serialize(self.enter_part::<T>()).is_err();
+            self.composition.is_irregular |= has_failed || self.conversions.is_found() || self.null_somes > 0;
         };
         if with_sets {
             search_conversions(&mut serialize);
         } else {
             serialize(ConversionSearch::default());
         }
-        scan
+    }
+
+    /// Like [`Scan::enter`], for a value that is not just the content of a `Some` or a newtype.
+    #[inline]
+    fn enter_part<T: ?Sized>(&mut self) -> &mut Self {
+        if self.sets.is_some() {
+            self.conversions.expect_type(type_name::<T>());
+            self.begin_part(type_name::<T>());
+        }
+        self
+    }
+
+    #[cold]
+    fn begin_part(&mut self, rust_type: &str) {
+        if let Some(compared) = &mut self.compared {
+            compared.begin_part(rust_type, self.composition.digest);
+        }
+    }
+
+    #[cold]
+    fn add_null_some(&mut self, content: &str) {
+        self.null_somes += 1;
+        self.marks.add_some();
+        if let Some(compared) = &mut self.compared {
+            compared.add_null_some(content);
+        }
     }
 
     /// Looks for conversions, which may change some values. Only a scan with sets pays for that.
@@ -100,7 +147,13 @@ impl Scan {
     #[inline]
     fn container(&mut self, is_struct: bool) -> Container<'_> {
         let members = (is_struct && self.structs.is_some()).then(Box::default);
-        Container { scan: self, index: 0, members, is_named: false }
+        Container { scan: self, index: 0, members, is_named: false, is_variant: false }
+    }
+
+    #[inline]
+    fn named_container(&mut self, is_struct: bool, is_named: bool) -> Container<'_> {
+        let is_variant = is_named && self.compared.as_ref().is_some_and(|compared| compared.is_at_untagged());
+        Container { is_named, is_variant, ..self.container(is_struct) }
     }
 
     #[cold]
@@ -119,7 +172,7 @@ impl Scan {
     /// Scans a nested value. Paths are built on the way back, so values without findings allocate nothing.
     #[inline]
     fn nested<T: Serialize + ?Sized>(&mut self, value: &T, segment: impl Fn() -> String) -> Result<()> {
-        self.enter::<T>();
+        self.enter_part::<T>();
         let before = self.non_finite.count;
         value.serialize(&mut *self)?;
         if before != self.non_finite.count && before == 0 {
@@ -144,6 +197,7 @@ macro_rules! leaves {
         #[inline]
         fn $method(self, $(_: $type),*) -> Result<bool> {
             self.composition.add(const { digest(stringify!($method)) });
+            self.marks.nulls += usize::from($is_null);
             Ok($is_null)
         }
     )*};
@@ -157,17 +211,20 @@ macro_rules! containers {
         #[inline]
         fn $of_type(self, name: &'static str, len: usize) -> Result<Container<'a>> {
             let is_named = self.conversions.receive_name(name);
+            if name == RAW_VALUE {
+                self.is_raw = true;
+            }
             match $is_struct {
                 true => self.composition.add(digest(name)),
                 false => self.composition.add_variant(name, 0, len),
             }
-            Ok(Container { is_named, ..self.container($is_struct) })
+            Ok(self.named_container($is_struct, is_named))
         }
 
         fn $of_variant(self, name: &'static str, index: u32, _: &'static str, len: usize) -> Result<Container<'a>> {
             let is_named = self.conversions.receive_name(name);
             self.composition.add_variant(name, index, len);
-            Ok(Container { is_named, ..self.container($is_struct) })
+            Ok(self.named_container($is_struct, is_named))
         }
     };
 }
@@ -178,7 +235,7 @@ impl<'a> Serializer for &'a mut Scan {
     type Error = Error;
 
     leaves! {
-        false: serialize_bool(bool) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8])
+        false: serialize_bool(bool) serialize_char(char) serialize_bytes(&[u8])
         serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) serialize_i128(i128)
         serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) serialize_u128(u128)
     }
@@ -191,6 +248,16 @@ impl<'a> Serializer for &'a mut Scan {
     type SerializeSeq = Container<'a>;
     type SerializeTuple = Container<'a>;
     type SerializeMap = Container<'a>;
+
+    #[inline]
+    fn serialize_str(self, text: &str) -> Result<bool> {
+        if self.is_raw {
+            self.is_raw = false;
+            self.marks.add_raw(text);
+        }
+        self.composition.add(const { digest("serialize_str") });
+        Ok(false)
+    }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Container<'a>> {
         Ok(self.container(false))
@@ -219,14 +286,17 @@ impl<'a> Serializer for &'a mut Scan {
         if !value.is_finite() {
             self.non_finite.count += 1;
             self.non_finite_kinds.add(value);
+            self.marks.add_number(value);
         }
         Ok(false)
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<bool> {
-        let is_null = value.serialize(self.enter::<T>())?;
         self.composition.add(const { digest("Some") });
-        self.null_somes += usize::from(is_null);
+        let is_null = value.serialize(self.enter::<T>())?;
+        if is_null {
+            self.add_null_some(type_name::<T>());
+        }
         Ok(is_null)
     }
 
@@ -279,6 +349,8 @@ pub(crate) struct Container<'a> {
     members: Option<Box<StructMembers>>,
     /// See [`ConversionSearch::receive_name`].
     is_named: bool,
+    /// Whether it is the content of an untagged enum in a comparison.
+    is_variant: bool,
 }
 
 #[derive(Default)]
@@ -298,6 +370,10 @@ impl Container<'_> {
 
     fn skip(&mut self, name: &'static str) -> Result<()> {
         self.scan.composition.is_irregular = true;
+        self.note_variant_member(name);
+        if let Some(compared) = &mut self.scan.compared {
+            compared.omitted.push(name);
+        }
         if let Some(members) = &mut self.members {
             members.skipped.push(name);
         }
@@ -312,6 +388,13 @@ impl Container<'_> {
         self.scan.nested(value, || format!("[{}]", self.index - 1))
     }
 
+    #[inline(never)]
+    fn note_variant_member(&mut self, name: &str) {
+        if let Some(compared) = self.scan.compared.as_mut().filter(|_| self.is_variant) {
+            compared.add_variant_member(name);
+        }
+    }
+
     #[cold]
     fn note_member(&mut self, name: &str) {
         self.members.iter_mut().for_each(|members| members.written.push(name.to_owned()));
@@ -324,6 +407,7 @@ impl Container<'_> {
         }
         if self.is_named {
             self.scan.conversions.receive_member(value);
+            self.note_variant_member(name);
         }
         self.scan.nested(value, || format!(".{name}"))
     }
@@ -380,7 +464,7 @@ impl ser::SerializeMap for Container<'_> {
         {
             members.written.push(name);
         }
-        key.serialize(self.scan.enter::<K>())?;
+        key.serialize(self.scan.enter_part::<K>())?;
         // The role `view` reads the path, so only a check before a deploy quotes the key.
         let quoted = || crate::redact::quotes_values().then(|| serde_json::to_string(key).unwrap_or_default());
         self.scan.nested(value, || format!("[{}]", quoted().as_deref().unwrap_or("…")))

@@ -11,8 +11,8 @@ use serde::de::{
     self, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
-use super::Shape;
 use super::origin::AcceptedCode;
+use super::{Shape, buffers};
 
 /// Maximum nesting of a sample. It ends types whose first variant is recursive.
 const SAMPLE_DEPTH_MAX: usize = 64;
@@ -106,15 +106,17 @@ pub(super) struct Probe<'a> {
     path: Option<&'a [Turnoff]>,
     depth: usize,
     accepted: AcceptedCode,
+    /// The name of the innermost type that a seed has named.
+    place: &'static str,
 }
 
 impl<'a> Probe<'a> {
     pub(super) fn along(path: &'a [Turnoff], accepted: AcceptedCode) -> Self {
-        Self { path: Some(path), depth: 0, accepted }
+        Self { path: Some(path), depth: 0, accepted, place: "" }
     }
 
     fn for_type<T>(self) -> Self {
-        Self { accepted: self.accepted.for_type(type_name::<T>()), ..self }
+        Self { accepted: self.accepted.for_type(type_name::<T>()), place: type_name::<T>(), ..self }
     }
 
     fn feed<'de, S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Reply> {
@@ -220,6 +222,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reply> {
+        buffers::saw_any(type_name::<V>(), self.place);
         let is_json = type_name::<V::Value>() == type_name::<serde_json::Value>();
         self.admit::<V>()?.leaf(if is_json { Shape::Any } else { Shape::Opaque })?;
         visitor.visit_unit()
@@ -277,6 +280,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reply> {
+        buffers::saw_map(type_name::<V>());
         let (turnoff, value) = self.admit::<V>()?.enter(Node::Map)?;
         let key = match turnoff {
             None => None,

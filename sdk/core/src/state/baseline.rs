@@ -114,7 +114,8 @@ impl Baseline {
             let before = self.settled.get(name).or_else(|| written.get(name));
             stored.contains_key(name) && before == fields.get(name)
         };
-        let settlement = instance.settle(ReadBack { fields, report, is_unchanged });
+        let settlement = instance.settle(ReadBack { fields, report, is_unchanged, stored });
+        fields.append(&mut report.normal_forms);
         let needs_reload = matches!(settlement, Settlement::NeedsReload);
         let mut current = match settlement {
             Settlement::Replaced(current) => current,

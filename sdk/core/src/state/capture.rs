@@ -10,12 +10,12 @@ use std::rc::Rc;
 use abide_model::collection::{CollectionChange, CollectionId};
 use abide_model::error::STATE_MISMATCH;
 use abide_model::protocol::Failure;
+use bytes::Bytes;
 use serde::Serialize;
 
 use super::non_finite::NonFiniteFields;
-use super::read_back::{ChangedField, ReadBack, RefusedField};
+use super::read_back::{ReadBack, RefusedField};
 use super::reuse::REUSED_BYTES_MIN;
-use crate::changed_values;
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::collection::source::EntrySource;
 use crate::entity::Entity;
@@ -41,7 +41,7 @@ pub(crate) struct StateReport {
     pub(super) proof: Option<Rc<TypeProof>>,
     /// The sum over all fields. It is complete only with sets, or for a plain type.
     pub(super) composition: Composition,
-    /// The fields with a `null` that stands for a number or a `Some`.
+    /// The fields with a `null` that stands for a number.
     pub(super) scans: BTreeMap<String, Scan>,
     /// The fields that are stored although `skip_serializing_if` omits them.
     pub(crate) omitted: Vec<&'static str>,
@@ -52,7 +52,8 @@ pub(crate) struct StateReport {
     /// The structure of one field, if requested.
     pub(super) examined: Option<Box<ExaminedField>>,
     pub(super) refused: Vec<RefusedField>,
-    pub(super) changed: Vec<ChangedField>,
+    /// The JSON in which indexed fields load, where it differs from their encoding. It is stored in its place.
+    pub(crate) normal_forms: Fields,
     /// The fields that would be refused if an earlier release had not stored them.
     tolerated: Vec<RefusedField>,
     /// The maps and logs, in the order of their fields.
@@ -89,37 +90,22 @@ impl StateReport {
         self.proof.as_ref().is_some_and(|proof| proof.covers(&self.composition))
     }
 
-    pub(super) fn null_somes(&self, field: &str) -> usize {
-        self.scans.get(field).map_or(0, |scan| scan.null_somes)
-    }
-
     /// Returns the number of NaNs and infinities in `field`.
     pub(crate) fn non_finite(&self, field: &str) -> usize {
         self.scans.get(field).map_or(0, |scan| scan.non_finite.count)
     }
 
     pub(crate) fn non_finite_fields(&self) -> NonFiniteFields {
-        let found = self.scans.iter().filter(|(_, scan)| scan.non_finite.count > 0);
-        found.map(|(field, scan)| (field.clone(), scan.non_finite_kinds)).collect()
+        self.scans.iter().map(|(field, scan)| (field.clone(), scan.non_finite_kinds)).collect()
     }
 
     pub(crate) fn refuse(&mut self, field: &str, reason: &str) {
         self.refused.push(RefusedField::new(field, reason));
     }
 
-    /// Warns of the fields and entries that load as other values.
-    #[inline]
-    pub(crate) fn warn_of_changes(&self, service: &dyn Executable, fields: &Fields) {
-        // NaN differs from every copy.
-        for field in self.changed.iter().filter(|_| self.non_finite_fields().is_empty()) {
-            field.warn(service, fields, self);
-        }
-        for mut collection in self.collections.iter().map(CollectionHandle::lock) {
-            if std::mem::take(&mut collection.has_changed_value) {
-                let place = format!("an entry of `{}`", collection.field.as_deref().unwrap_or_default());
-                changed_values::report(&service.descriptor().name, &place);
-            }
-        }
+    /// Accepts a changed meaning in the fields that are not written.
+    pub(crate) fn tolerate_unwritten(&mut self, is_unwritten: impl Fn(&str) -> bool) {
+        self.refused.retain(|field| !field.would_load || !field.name.as_deref().is_some_and(&is_unwritten));
     }
 
     /// Accepts the unchanged fields that were refused in `earlier`, the report of a state that is stored already.
@@ -134,7 +120,8 @@ impl StateReport {
     /// Returns the error of a field that is missing in `fields` because it does not serialize.
     pub(crate) fn unencoded(&self, fields: &Fields) -> Option<&str> {
         let is_missing = |name: &String| !fields.contains_key(name);
-        self.refused.iter().find(|field| field.name.as_ref().is_some_and(is_missing)).map(|field| field.reason.as_str())
+        let mut unreadable = self.refused.iter().filter(|field| !field.would_load);
+        unreadable.find(|field| field.name.as_ref().is_some_and(is_missing)).map(|field| field.reason.as_str())
     }
 
     /// Returns the failure for state that must not be written. `allowed` returns how many NaNs a field has stored
@@ -222,19 +209,30 @@ pub(crate) fn found_collection(collection: &CollectionHandle) -> bool {
     })
 }
 
-/// Adds an encoded field to the report. Outside [`capture`], a lost number is an error.
-pub(super) fn record<T: Serialize + ?Sized>(field: &str, value: &T, json: &[u8]) -> Result<(), String> {
+/// Adds an encoded field to the report, and returns its JSON with marks. Outside [`capture`], a lost number is an error.
+pub(super) fn record<T: Serialize + ?Sized>(field: &str, value: &T, json: Bytes) -> Result<Bytes, String> {
     if json.len() >= REUSED_BYTES_MIN {
         with_report(|report| report.has_large_field = true);
     }
     let with_sets = REPORT.with_borrow_mut(|report| match report {
         Some(report) if report.placed < report.collections.len() => {
-            report.place_collection(field, json).map(|()| report.sets.is_some())
+            report.place_collection(field, &json).map(|()| report.sets.is_some())
         }
         report => Ok(report.as_ref().is_some_and(|report| report.sets.is_some())),
     })?;
     examine(field, &|| Structure::of(value));
-    if with_sets || needs_scan(json) { add_scan(field, &mut Scan::of(value, with_sets)) } else { Ok(()) }
+    if !with_sets && !needs_scan(&json) {
+        return Ok(json);
+    }
+    let mut scan = Scan::of(value, with_sets);
+    let json = if scan.null_somes > 0 { with_marks(json, &scan, &|| serde_json::to_string(value).ok()) } else { json };
+    add_scan(field, &mut scan).map(|()| json)
+}
+
+#[cold]
+fn with_marks(json: Bytes, scan: &Scan, encode: &dyn Fn() -> Option<String>) -> Bytes {
+    let marked = str::from_utf8(&json).ok().and_then(|plain| scan.marks.apply(plain, false, encode));
+    marked.map_or(json, Bytes::from)
 }
 
 /// A scan finds the values behind a `null`, and the composition, which only the proof of a plain type reads.
@@ -257,8 +255,7 @@ fn add_scan(field: &str, scan: &mut Scan) -> Result<(), String> {
         if let Some(sets) = &mut report.sets {
             sets.extend(scan.sets.take());
         }
-        // A flattened map can repeat the name of a field.
-        if scan.non_finite.count > 0 || scan.null_somes > 0 && !report.scans.contains_key(field) {
+        if scan.non_finite.count > 0 {
             report.scans.insert(field.to_owned(), std::mem::take(scan));
         }
         Ok(())
@@ -273,7 +270,8 @@ pub(crate) fn save<T: Entity>(entity: &T) -> Result<Fields, StateError> {
         && with_report(is_due) == Some(true)
         && let Some(mut report) = REPORT.take()
     {
-        ReadBack { fields: &fields, report: &mut report, is_unchanged: &|_| false }.decode(entity);
+        ReadBack { fields: &fields, report: &mut report, is_unchanged: &|_| false, stored: &Fields::new() }
+            .decode(entity);
         REPORT.set(Some(report));
     }
     Ok(fields)
@@ -310,7 +308,6 @@ pub(super) fn admit_turn(
     source: &mut Option<EntrySource>,
     create: impl FnMut() -> CollectionId,
 ) -> Result<Result<SavedState, Failure>, StateError> {
-    report.warn_of_changes(service, &fields);
     if report.refusal(|_| 0).is_some() {
         let (_, stored) = capture(false, || service.instantiate(before)?.fields())?;
         let allowed = |field: &str| if before.contains_key(field) { stored.non_finite(field) } else { 0 };

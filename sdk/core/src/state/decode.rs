@@ -15,6 +15,8 @@ use super::nan::NullAsNan;
 use super::observed::{self, OpenPart};
 use crate::collection::source::EntrySource;
 use crate::fields::Fields;
+use crate::json::marked::MarkReader;
+use crate::json::marks::has_marks;
 
 thread_local! {
     /// The last reference that a `Map` or `Log` has decoded.
@@ -23,13 +25,15 @@ thread_local! {
 
 pub(super) struct FieldsDeserializer<'de> {
     pub(super) fields: &'de Fields,
+    /// Present if a field has marks.
+    pub(super) marks: Option<&'de MarkReader>,
 }
 
 impl<'de> Deserializer<'de> for FieldsDeserializer<'de> {
     type Error = FieldError;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, FieldError> {
-        visitor.visit_map(Entries { rest: self.fields.iter(), current: None })
+        visitor.visit_map(Entries { rest: self.fields.iter(), current: None, marks: self.marks })
     }
 
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, FieldError> {
@@ -49,6 +53,7 @@ impl<'de> Deserializer<'de> for FieldsDeserializer<'de> {
 struct Entries<'de> {
     rest: btree_map::Iter<'de, String, Bytes>,
     current: Option<(&'de str, &'de Bytes)>,
+    marks: Option<&'de MarkReader>,
 }
 
 impl<'de> MapAccess<'de> for Entries<'de> {
@@ -66,10 +71,11 @@ impl<'de> MapAccess<'de> for Entries<'de> {
         let _field = OpenPart::new();
         observed::note_field(name, value);
         // One check of the whole field is much faster than one for each of its strings.
-        let decoded = match str::from_utf8(value) {
-            Ok(text) => decode(seed, StrRead::new(text)),
+        let decoded = match (self.marks, str::from_utf8(value)) {
+            (Some(marks), _) if has_marks(value) => marks.decode(seed, value),
+            (_, Ok(text)) => decode(seed, StrRead::new(text)),
             // Ignored strings and byte strings need not be UTF-8.
-            Err(_) => decode(seed, SliceRead::new(value)),
+            (_, Err(_)) => decode(seed, SliceRead::new(value)),
         };
         match decoded {
             Ok(read) => check_reference(name, value, type_name::<V::Value>()).map(|()| read),

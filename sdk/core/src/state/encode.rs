@@ -26,7 +26,7 @@ impl Collector {
         {
             return refuse(&name, reason);
         }
-        match json.and_then(|json| capture::record(&name, value, &json).map(|()| json)) {
+        match json.and_then(|json| capture::record(&name, value, json)) {
             Ok(json) => {
                 self.fields.insert(name, json);
                 Ok(())

@@ -15,7 +15,7 @@ use super::observed::observe;
 use super::owner::{Owner, TypeFacts};
 use crate::json::Structure;
 use crate::json::dropped::RecodedValue;
-use crate::json::members::{Members, paired_elements, parse_elements};
+use crate::json::members::{Members, marked_elements};
 use crate::shape::{Shape, shape_of};
 use crate::{panics, polling};
 
@@ -61,15 +61,16 @@ impl StoredValue<'_> {
     }
 
     fn merge_list(self, changed: &str) -> Option<String> {
-        let pairs = paired_elements(self.stored, self.loaded)?;
-        let elements: Vec<_> = pairs.into_iter().map(|(stored, loaded)| Self { stored, loaded }).collect();
-        Some(merge_elements(&elements, parse_elements(changed)?))
+        let stored = marked_elements(self.stored)?;
+        let loaded = marked_elements(self.loaded).filter(|loaded| loaded.len() == stored.len())?;
+        let elements: Vec<_> = stored.into_iter().zip(loaded).map(|(stored, loaded)| Self { stored, loaded }).collect();
+        Some(merge_elements(&elements, marked_elements(changed)?))
     }
 
     fn merge_object(self, changed: &str, owner: Owner<'_>) -> Option<String> {
-        let stored = Members::parse(self.stored)?;
-        let loaded = Members::parse(self.loaded)?;
-        let changed = Members::parse(changed)?;
+        let stored = Members::parse_marked(self.stored)?;
+        let loaded = Members::parse_marked(self.loaded)?;
+        let changed = Members::parse_marked(changed)?;
         if owner.may_be_replaced(&loaded, &changed) {
             return None;
         }

@@ -14,11 +14,12 @@ use serde::de::{
 
 use super::observed::{self, OpenPart, Request};
 use super::tagged;
+use crate::json::marked::{self, Author};
 
 /// Decodes `json`, with NaN for each `null` that stands for a float.
 pub(crate) fn from_slice<T: serde::de::DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     // Nearly all values fit without the adapter, and its errors say less.
-    serde_json::from_slice(json)
+    marked::from_slice(json, Author::Any)
         .or_else(|error| T::deserialize(NullAsNan(&mut serde_json::Deserializer::from_slice(json))).map_err(|_| error))
 }
 

@@ -5,19 +5,21 @@
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use bytes::Bytes;
+
 use super::State;
 use super::capture::{StateReport, capture, capture_write};
-use super::loading::reload;
-use super::reuse::JsonOffer;
+use super::reuse::{JsonOffer, REUSED_BYTES_MIN};
+use crate::changed_values::equality::FieldVisitor;
 use crate::entity::Entity;
-use crate::executable::Executable;
-use crate::fields::equality::FieldVisitor;
 use crate::fields::{Fields, Reload, StateError, StateLayout};
+use crate::index::declaration::IndexDeclarations;
+use crate::json::dropped::FOREIGN_VALUES;
 use crate::json::members::{Members, member_text, object_text};
 use crate::json::{Encoding, Scan, is_same};
 use crate::proof::TypeProof;
 use crate::shape::derived_shape;
-use crate::{changed_values, panics, polling};
+use crate::{panics, polling};
 
 /// The check of one write. Its findings go to `report`.
 pub struct ReadBack<'a> {
@@ -25,6 +27,8 @@ pub struct ReadBack<'a> {
     pub(super) report: &'a mut StateReport,
     /// Returns whether a field is stored, and has had the same JSON before the handler.
     pub(super) is_unchanged: &'a dyn Fn(&str) -> bool,
+    /// The stored fields before a turn.
+    pub(super) stored: &'a Fields,
 }
 
 /// The effect of a read-back on the struct.
@@ -56,6 +60,8 @@ pub(super) struct DecodedCopy<T> {
 struct Recoding {
     /// The fields that differ in more than their order.
     differing: BTreeSet<String>,
+    /// The encodings of the numbers, strings and other scalars that load with other JSON.
+    scalars: Fields,
     /// Whether each decoded field has exactly the written bytes.
     has_same_json: bool,
 }
@@ -83,17 +89,63 @@ impl ReadBack<'_> {
     /// Returns `None` after a refusal. The callees are not generic, so that all object types share their code.
     pub(super) fn decode<T: Entity>(&mut self, entity: &T) -> Option<DecodedCopy<T>> {
         let mut copy = None;
-        let Recoding { differing, has_same_json } =
+        let Recoding { mut differing, scalars, has_same_json } =
             self.recode(&T::__LAYOUT, &mut |fields| copy.insert(T::load(fields)?).save())?;
         let copy = copy?;
+        if !scalars.is_empty() {
+            self.normalize(scalars, T::__indexes, &|fields| T::load(fields)?.save());
+            differing.extend(self.report.normal_forms.keys().cloned());
+        }
         let stale = self.compare(&T::__LAYOUT, &differing, &|visit| entity.__compare(&copy, visit));
-        self.note_differing(differing, &|| entity.save());
-        Some(DecodedCopy { entity: copy, stale, has_same_json })
+        self.report.refused.is_empty().then_some(DecodedCopy { entity: copy, stale, has_same_json })
     }
 
-    /// A change from `None` to `Some(None)` keeps the JSON.
     fn is_changed(&self, field: &str) -> bool {
-        !(self.is_unchanged)(field) || self.report.null_somes(field) > 0
+        !(self.is_unchanged)(field)
+    }
+
+    /// Returns whether `field` is decoded although it has its stored JSON, as after a change from `Euros(5)` to
+    /// `Cents(5)`. A large field would slow every turn.
+    fn may_hide_change(&self, field: &str) -> bool {
+        self.report.proof.as_ref().is_some_and(|proof| proof.untagged_fields.contains(&field))
+            && self
+                .stored
+                .get(field)
+                .is_some_and(|it| it.len() < REUSED_BYTES_MIN && self.fields.get(field) == Some(it))
+    }
+
+    /// Gives the indexed fields among `scalars` the JSON of their copies. Indexes read the stored JSON, so a decoder that
+    /// writes an address in lower case would otherwise give two objects one unique value.
+    #[cold]
+    fn normalize(
+        &mut self,
+        mut scalars: Fields,
+        indexes: fn() -> IndexDeclarations,
+        load_and_save: &dyn Fn(&Fields) -> Result<Fields, StateError>,
+    ) {
+        let indexes = polling::outside(indexes).unwrap_or_default();
+        let indexed = || indexes.iter().flat_map(|index| &index.definition.fields);
+        scalars.retain(|name, _| indexed().any(|field| field.name == *name));
+        for (name, json) in scalars {
+            let recode = |json: Bytes| {
+                let mut fields = self.fields.clone();
+                fields.insert(name.clone(), json);
+                let load = || polling::outside(|| capture(false, || load_and_save(&fields)));
+                catch_unwind(AssertUnwindSafe(load)).ok()?.ok()?.0.remove(&name)
+            };
+            // A field with `skip_deserializing` is computed for its readers, and its copy has only the default.
+            if panics::can_be_caught()
+                && FOREIGN_VALUES.iter().all(|other| recode((*other).into()) == Some(json.clone()))
+            {
+                continue;
+            }
+            if recode(json.clone()).is_some_and(|again| again == json) {
+                self.report.normal_forms.insert(name, json);
+            } else {
+                let reason = "it is indexed, and each load changes it; let its decoder keep the values that it returns";
+                self.report.refused.push(RefusedField::changed(&name, reason));
+            }
+        }
     }
 
     fn recode(
@@ -103,7 +155,7 @@ impl ReadBack<'_> {
     ) -> Option<Recoding> {
         let is_decoded = |name: &String| !layout.has_separate_fields || self.is_changed(name);
         let mut written = self.fields.clone();
-        written.retain(|name, _| is_decoded(name));
+        written.retain(|name, _| is_decoded(name) || self.may_hide_change(name));
         let _offer = JsonOffer::new(&written);
         let (read, mut findings) = match polling::outside(|| capture_write(false, || load_and_save(&written))) {
             Ok(loaded) => loaded,
@@ -112,18 +164,22 @@ impl ReadBack<'_> {
                 return None;
             }
         };
-        let differs = |name: &&String| {
-            !is_reordered(&written, &read, name) || findings.null_somes(name) < self.report.null_somes(name)
-        };
+        written.retain(|name, _| is_decoded(name));
+        let differs = |name: &&String| !is_reordered(&written, &read, name);
         let added = read.keys().filter(|name| !self.fields.contains_key(*name));
         let differing: BTreeSet<_> = written.keys().filter(differs).chain(added).cloned().collect();
+        let mut scalars = Fields::new();
+        for (name, json) in written.iter().filter(|(name, _)| self.is_changed(name)) {
+            let other = read.get(name).filter(|other| *other != json && !matches!(other.first(), Some(b'[' | b'{')));
+            scalars.extend(other.map(|other| (name.clone(), other.clone())));
+        }
         findings.refused.retain(|field| field.name.as_ref().is_none_or(is_decoded));
         self.report.refused = findings.refused;
         let has_same_json = differing.is_empty() && written.iter().all(|(name, json)| read.get(name) == Some(json));
-        self.report.refused.is_empty().then_some(Recoding { differing, has_same_json })
+        self.report.refused.is_empty().then_some(Recoding { differing, scalars, has_same_json })
     }
 
-    /// Returns [`DecodedCopy::stale`].
+    /// Refuses the fields whose meaning changes, and returns [`DecodedCopy::stale`].
     fn compare(
         &mut self,
         layout: &StateLayout,
@@ -133,78 +189,56 @@ impl ReadBack<'_> {
         let mut stale = Vec::new();
         let mut collections = 0;
         let is_unlisted = |name: &str| layout.field(name).is_none();
-        visit_fields(&mut |name, are_equal| {
+        visit_fields(&mut |name, are_equal, values| {
             // The copy of a collection lacks the unsaved entries.
             if self.report.collections.iter().any(|it| it.lock().field.as_deref() == Some(name)) {
                 collections += 1;
-            } else if differing.iter().any(|other| other == name || is_unlisted(name) && is_unlisted(other)) {
-                stale.push(name);
-            } else if !self.report.is_plain() && (is_unlisted(name) || self.is_changed(name)) {
-                // User code may panic on the copy, which lacks its `skip` members, and the write must stand.
-                let compared = panics::can_be_caught().then(|| catch_unwind(AssertUnwindSafe(are_equal)).ok()?);
-                let are_equal = compared.flatten();
-                stale.extend((are_equal != Some(true)).then_some(name));
-                if are_equal == Some(false) {
-                    self.report.changed.push(ChangedField::Unequal(name));
-                }
+                return;
+            }
+            let differs = differing.iter().any(|other| other == name || is_unlisted(name) && is_unlisted(other));
+            let is_changed = !self.report.is_plain() && (is_unlisted(name) || self.is_changed(name));
+            if !differs && !is_changed && !self.may_hide_change(name) {
+                return;
+            }
+            // User code may panic on the copy, which lacks its `skip` members, and the write must stand.
+            let compare = || catch_unwind(AssertUnwindSafe(are_equal)).ok()?;
+            let are_equal = if differs { Some(false) } else { panics::can_be_caught().then(compare).flatten() };
+            if are_equal == Some(true) {
+                return;
+            }
+            stale.extend((differs || is_changed).then_some(name));
+            // A field that is decoded only with its neighbours is not written.
+            let is_written = is_unlisted(name) || self.is_changed(name) || self.may_hide_change(name);
+            if let Some(reason) = values.filter(|_| is_written).and_then(|values| values.change(are_equal.is_some())) {
+                self.report.refused.push(RefusedField::changed(name, &reason));
             }
         });
         (collections == self.report.collections.len()).then_some(stale)
     }
-
-    /// Ignores an encoding with a random part, such as an encrypted one.
-    fn note_differing(&mut self, differing: BTreeSet<String>, save: &dyn Fn() -> Result<Fields, StateError>) {
-        if !differing.is_empty()
-            && let Ok((again, _)) = capture(false, save)
-        {
-            let repeatable = differing.into_iter().filter(|name| again.get(name) == self.fields.get(name));
-            self.report.changed.extend(repeatable.map(ChangedField::OtherEncoding));
-        }
-    }
 }
 
 /// Returns whether both encodings of a field seem to have the same bytes in any order, as those of a hash map do.
-/// An exact answer would cost several times the turn. A wrong one omits a warning, or keeps an equal value.
+/// An exact answer would cost several times the turn. A wrong one keeps the value that was written.
 fn is_reordered(written: &Fields, read: &Fields, name: &str) -> bool {
     let sum = |json: &[u8]| json.iter().fold(0_u32, |sum, byte| sum.wrapping_add(u32::from(*byte) * u32::from(*byte)));
     written.get(name).zip(read.get(name)).is_some_and(|(one, other)| one == other || sum(one) == sum(other))
 }
 
-/// A field that loads as another value.
-pub(super) enum ChangedField {
-    Unequal(&'static str),
-    OtherEncoding(String),
-}
-
-impl ChangedField {
-    pub(super) fn warn(&self, service: &dyn Executable, fields: &Fields, report: &StateReport) {
-        let place = match self {
-            Self::Unequal(name) => format!("field `{name}`"),
-            Self::OtherEncoding(name) if service.state_layout().field(name).is_some() => format!("field `{name}`"),
-            // The keys of a flattened map are data.
-            Self::OtherEncoding(_) => "the state".to_owned(),
-        };
-        // The read-back does not call the function of `bind_prepared`.
-        let is_restored = || {
-            matches!(self, Self::OtherEncoding(name) if report.null_somes(name) == 0
-                && reload(service, fields).is_ok_and(|(read, _)| is_reordered(fields, &read, name)))
-        };
-        if !changed_values::is_reported(&service.descriptor().name, &place) && !is_restored() {
-            changed_values::report(&service.descriptor().name, &place);
-        }
-    }
-}
-
-/// A field that would not load.
+/// A field that would not load, or would load with another meaning.
 pub(super) struct RefusedField {
     /// `None` if serde does not name it.
     pub(super) name: Option<String>,
     pub(super) reason: String,
+    pub(super) would_load: bool,
 }
 
 impl RefusedField {
     pub(super) fn new(name: &str, reason: &str) -> Self {
-        Self { name: Some(name.to_owned()), reason: format!("field `{name}`: {reason}") }
+        Self { name: Some(name.to_owned()), reason: format!("field `{name}`: {reason}"), would_load: false }
+    }
+
+    fn changed(name: &str, reason: &str) -> Self {
+        Self { would_load: true, ..Self::new(name, reason) }
     }
 }
 
@@ -214,6 +248,13 @@ pub(super) fn prove<T: Entity + State>() -> TypeProof {
     let mut proof = TypeProof::new(&derived_shape::<T>(), &|sample| round_trip(sample, reload));
     proof.is_plain &= T::__LAYOUT.is_complete;
     proof.has_migration = T::__LAYOUT.migrate.is_some();
+    if !proof.is_plain
+        && let Ok(entity) = catch_unwind(T::default)
+    {
+        entity.__compare(&entity, &mut |name, _, values| {
+            proof.untagged_fields.extend(values.is_some_and(|values| values.has_untagged_enum()).then_some(name));
+        });
+    }
     proof
 }
 
@@ -233,7 +274,7 @@ fn unreadable(StateError { field, reason, .. }: StateError, report: &StateReport
         None if report.collections.is_empty() => format!("it cannot be read back: {reason}"),
         None => format!("it cannot be read back: {reason}; a `Map` or `Log` cannot be inside `#[serde(flatten)]`"),
     };
-    RefusedField { name: None, reason }
+    RefusedField { name: None, reason, would_load: false }
 }
 
 /// Returns whether two encodings have the same fields with the same values, whatever the order of their lists.

@@ -13,6 +13,7 @@ use crate::collection::handle::CollectionHandle;
 use crate::collection::{Log, Map};
 use crate::entity::Entity;
 use crate::fields::{Fields, StateError, StateLayout};
+use crate::json::marks;
 use crate::panics;
 use crate::proof::TypeProof;
 
@@ -119,5 +120,5 @@ impl<T: Serialize + DeserializeOwned> DescribedField for TypedField<'_, Log<T>> 
 }
 
 fn set_entry_type<T: Serialize + DeserializeOwned>(collection: &CollectionHandle) {
-    collection.lock().recode = Some(|json| serde_json::to_string(&nan::from_slice::<T>(json.as_bytes()).ok()?).ok());
+    collection.lock().recode = Some(|json| marks::to_string(&nan::from_slice::<T>(json.as_bytes()).ok()?).ok());
 }

@@ -91,7 +91,7 @@ impl StateWriter {
         self.redirects.is_empty() && self.converted.is_empty() && *stored == self.seen
     }
 
-    fn stored_name<'a>(&'a self, name: &'a str) -> &'a str {
+    pub(crate) fn stored_name<'a>(&'a self, name: &'a str) -> &'a str {
         stored_name(name, &self.redirects)
     }
 

@@ -52,7 +52,6 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
         ProblemKind::Paused => "Paused",
         ProblemKind::ClosedLimit => "Limit of 0",
         ProblemKind::Import => "Import",
-        ProblemKind::ChangedValue => "Changed value",
         ProblemKind::CutOff => "Cut off",
         ProblemKind::Erasure => "Erasing",
         ProblemKind::Index => "Index",
@@ -135,7 +134,7 @@ fn explanation(problem: &ProblemRow) -> Markup {
 fn has_advice(kind: ProblemKind) -> bool {
     use ProblemKind::{Cluster, Duplicates, Index, Projection, StaleSchedule, StateWithoutCode, WorkWithoutCode};
     matches!(kind, Cluster | Duplicates | Index | Projection | StateWithoutCode | WorkWithoutCode | StaleSchedule)
-        || matches!(kind, ProblemKind::Hold | ProblemKind::SlowCall | ProblemKind::Silent | ProblemKind::ChangedValue)
+        || matches!(kind, ProblemKind::Hold | ProblemKind::SlowCall | ProblemKind::Silent)
         || matches!(kind, ProblemKind::CutOff | ProblemKind::Rejected)
 }
 
@@ -146,7 +145,7 @@ fn destination(problem: &ProblemRow) -> Address {
         (ProblemKind::Index | ProblemKind::Duplicates, _) => {
             Address::objects(problem.service.as_deref().unwrap_or_default())
         }
-        (ProblemKind::Projection | ProblemKind::ChangedValue, _) => Address::service(&problem.name),
+        (ProblemKind::Projection, _) => Address::service(&problem.name),
         (ProblemKind::CutOff, _) => Address::service(problem.service.as_deref().unwrap_or_default()),
         (ProblemKind::Rejected, _) => rejecting_handler(problem),
         (ProblemKind::StateWithoutCode | ProblemKind::Subscription, _) => Address::new("/ui/services"),

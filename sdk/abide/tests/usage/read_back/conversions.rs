@@ -106,7 +106,8 @@ impl Heat {
 
 #[abide::test(bind(Heat))]
 async fn converted_fields_have_the_same_values_after_a_crash(world: World) {
-    for key in ["untagged", "serialize_with", "skip_serializing", "order"] {
+    crate::assert_fails(world.client().object::<Heat>("untagged").change().await, "`Feet` would load as `Metres`");
+    for key in ["serialize_with", "skip_serializing", "order"] {
         let heat = world.client().object::<Heat>(key);
         heat.change().await.unwrap();
         let before = heat.show().await.unwrap();

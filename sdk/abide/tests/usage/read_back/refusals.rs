@@ -8,7 +8,6 @@ use abide::prelude::*;
 use abide::testing::World;
 use abide::{Config, Log, Running, Server};
 
-use crate::changed_names::nodes::admin;
 use crate::{SECOND, assert_fails};
 
 /// A thread of this many replies is deeper than `serde_json` decodes.
@@ -40,7 +39,6 @@ enum Unencodable {
 struct Forum {
     thread: Comment,
     archive: Log<Comment>,
-    topic: Option<serde_json::Value>,
     #[serde(skip)]
     effects: Arc<AtomicU32>,
 }
@@ -62,10 +60,6 @@ where
 impl Forum {
     fn reply(&mut self, _cx: &mut Turn) {
         self.thread = Comment::with_depth(self.thread.depth() + 1);
-    }
-
-    fn clear_topic(&mut self, _cx: &mut Turn) {
-        self.topic = Some(serde_json::Value::Null);
     }
 
     fn depth(&self, _cx: &Read) -> usize {
@@ -179,17 +173,5 @@ async fn real_node_refuses_deep_values_and_loads_after_a_restart() {
 
     let node = start(folder.path()).await;
     assert_eq!(node.client().object::<Forum>("a").depth().await.unwrap(), acknowledged);
-    node.stop().await;
-}
-
-#[tokio::test]
-async fn real_node_lists_a_changed_value_as_a_note() {
-    let folder = tempfile::tempdir().unwrap();
-    let node = start(folder.path()).await;
-    node.client().object::<Forum>("a").clear_topic().await.unwrap();
-    let now = admin(&node, "GET /now").await.body;
-    let note = now["problems"].as_array().unwrap().iter().find(|row| row["kind"] == "changed-value").unwrap();
-    assert_eq!([&note["name"], &note["severity"]], ["Forum", "note"]);
-    assert!(note["cause"].as_str().unwrap().starts_with("field `topic`"), "{note}");
     node.stop().await;
 }

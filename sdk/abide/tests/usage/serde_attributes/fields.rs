@@ -6,7 +6,7 @@ use std::fmt;
 use abide::prelude::*;
 
 use super::handlers::{DebugView, Destination, SampleObject, SampleWrite, StoredAt, top_level};
-use super::sample::{Sampled, lossy, lossy_in, omitted, samples, sound};
+use super::sample::{Sample, Sampled, Soundness, confused, confused_in, lossy, lossy_in, omitted, samples, sound};
 
 top_level!(Named, TwoNames, Omitting, Unread, Flattened, Transparent);
 
@@ -47,7 +47,7 @@ pub(super) struct Named {
 samples! { Named:
     sound(Self::default()),
     sound(Self { two_words: u128::MAX, text: "é\n".into(), count: 7, limit: Some(Some(0.1)), _cache: NotState(1) }),
-    lossy_in("limit", Self { limit: Some(None), count: 1, ..Self::default() }),
+    sound(Self { limit: Some(None), count: 1, ..Self::default() }),
     lossy_in("limit", Self { limit: Some(Some(f64::NAN)), ..Self::default() }),
 }
 
@@ -146,7 +146,7 @@ samples! { Flattened:
     lossy_in("owner", Self::with_label("owner", 1)),
     lossy_in("holder", Self::with_label("holder", 2)),
     lossy_in("editor", Self::with_label("editor", 2)),
-    lossy_in("reviewer", Self::with_label("reviewer", 2)),
+    Sample { value: Self::with_label("reviewer", 2), soundness: Soundness::ConfusedAtTopLevel("reviewer") },
     lossy_in("$abide.readers", Self::with_label("$abide.readers", 2)),
 }
 
@@ -181,7 +181,7 @@ impl Default for Transparent {
 samples! { Transparent:
     sound(Self::default()),
     sound(Self { inner: DefaultFunction { quota: Some(1), used: 1 } }),
-    lossy_in("quota", Self { inner: DefaultFunction::default() }),
+    confused_in("quota", Self { inner: DefaultFunction::default() }),
 }
 
 /// Field attributes in the containers that cannot be an object.
@@ -202,5 +202,5 @@ samples! { OmittingVariant:
     sound(Self::Required { tags: vec![1] }),
     sound(Self::Shifted(2, 0)),
     lossy(Self::Required { tags: vec![] }),
-    lossy(Self::Shifted(0, 2)),
+    confused(Self::Shifted(0, 2)),
 }

@@ -9,10 +9,14 @@ use serde::de::DeserializeOwned;
 pub(super) enum Soundness {
     /// It loads as it was written.
     Sound,
-    /// Serde omits a field and reads another default. An object stores that field, but a nested value gets the default.
+    /// Serde omits a field and reads another default. An object stores that field, but a nested value is refused.
     Omitted,
     /// It may load as another value, or not at all. At the top level, a refusal must contain this name.
     Lossy(&'static str),
+    /// It would load with another meaning, so it is refused. The name is that of [`Soundness::Lossy`].
+    Confused(&'static str),
+    /// Like [`Soundness::Confused`] at the top level, and like [`Soundness::Lossy`] elsewhere.
+    ConfusedAtTopLevel(&'static str),
 }
 
 pub(super) struct Sample<T> {
@@ -36,6 +40,14 @@ pub(super) fn omitted<T>(value: T) -> Sample<T> {
 
 pub(super) fn lossy_in<T>(field: &'static str, value: T) -> Sample<T> {
     Sample { value, soundness: Soundness::Lossy(field) }
+}
+
+pub(super) fn confused_in<T>(field: &'static str, value: T) -> Sample<T> {
+    Sample { value, soundness: Soundness::Confused(field) }
+}
+
+pub(super) fn confused<T>(value: T) -> Sample<T> {
+    confused_in("", value)
 }
 
 /// For types that are never an object.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::sample::{lossy, samples, sound};
+use super::sample::{confused, lossy, samples, sound};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", rename_all_fields = "PascalCase")]
@@ -49,7 +49,7 @@ pub(super) enum OneWayVariant {
 samples! { OneWayVariant:
     sound(Self::Open),
     sound(Self::SharedCase { two_words: None }),
-    lossy(Self::Reopened),
+    confused(Self::Reopened),
     lossy(Self::SharedCase { two_words: Some(1) }),
     lossy(Self::OwnCase { word: 1 }),
     lossy(Self::Unwritten),
@@ -87,7 +87,7 @@ pub(super) enum AdjacentTag {
     Limit(Option<Option<u8>>),
 }
 
-samples!(AdjacentTag: sound(Self::Empty), sound(Self::Limit(Some(Some(1)))), lossy(Self::Limit(Some(None))));
+samples!(AdjacentTag: sound(Self::Empty), sound(Self::Limit(Some(Some(1)))), sound(Self::Limit(Some(None))));
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum PartlyTagged {
@@ -96,7 +96,7 @@ pub(super) enum PartlyTagged {
     Custom(String),
 }
 
-samples!(PartlyTagged: sound(Self::Known), sound(Self::Custom("new".into())), lossy(Self::Custom("Known".into())));
+samples!(PartlyTagged: sound(Self::Known), sound(Self::Custom("new".into())), confused(Self::Custom("Known".into())));
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
@@ -111,8 +111,8 @@ samples! { Untagged:
     sound(Self::Narrow(1)),
     sound(Self::Wide(256)),
     sound(Self::Short { id: 1 }),
-    lossy(Self::Wide(1)),
-    lossy(Self::Long { id: 1, extra: 2 }),
+    confused(Self::Wide(1)),
+    confused(Self::Long { id: 1, extra: 2 }),
 }
 
 /// Both variants make the same calls to a serializer.
@@ -129,7 +129,7 @@ impl Default for Ambiguous {
     }
 }
 
-samples!(Ambiguous: sound(Self::Euros(0)), sound(Self::Euros(1)), lossy(Self::Cents(0)), lossy(Self::Cents(1)));
+samples!(Ambiguous: sound(Self::Euros(0)), sound(Self::Euros(1)), confused(Self::Cents(0)), confused(Self::Cents(1)));
 
 /// Serde derives no `Serialize` for identifiers.
 #[derive(Clone, Debug, Deserialize)]

@@ -1,7 +1,7 @@
 //! Refuses the values of a flow that cannot be read back.
 //!
 //! A step records each refusal, and a replay follows that record. Some earlier releases accepted all values, and others
-//! also refused those that load as another value.
+//! refused each one that loads with any difference.
 
 use abide_model::protocol::{Code, RawMessage};
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use super::Replay;
 use super::steps::run_message;
 use crate::wire::Encoded;
 
-/// The name of the step that refuses to send NaN or an infinity. The steps for other losses add a number.
+/// The name of the step that refuses to send NaN, an infinity or a loss that serde hides. The steps for other losses add a number.
 const REFUSAL: &str = "refused value";
 
 impl Replay {
@@ -36,7 +36,7 @@ impl Replay {
             return Ok(value.bytes);
         }
         let completion = *self.upcoming_completions().end();
-        let name = if value.has_lost_number {
+        let name = if value.has_lost_number || value.has_hidden_loss && !value.is_changed {
             REFUSAL.to_owned()
         } else {
             self.losses += 1;

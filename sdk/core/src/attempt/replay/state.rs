@@ -105,8 +105,15 @@ impl StateTracker {
                 StateWriter::new(*layout, self.seen.clone(), upgrade)
             }
         };
-        let next = writer.write(service, &self.stored, fields.clone());
+        let mut next = writer.write(service, &self.stored, fields.clone());
         let mut written = changed_fields(&self.stored, &next, None);
+        // A replay expects a write for each change, even if the normal form is stored already.
+        for (field, json) in &self.seen_report.normal_forms {
+            if self.seen.get(field) != fields.get(field) {
+                next.insert(writer.stored_name(field).to_owned(), json.clone());
+                written.insert(writer.stored_name(field).to_owned());
+            }
+        }
         written.extend(initial.iter().flat_map(|initial| changed_fields(initial, &next, None)));
         let is_default = |field: &String| {
             let is_new = !self.stored.contains_key(field) && !self.recorded.contains(field);
@@ -153,9 +160,10 @@ impl StateTracker {
 
     /// Leaves exactly those refusals in `report` that this write causes.
     fn judge_write(&self, fields: &Fields, report: &mut StateReport) {
-        if let Some(code) = &self.code {
-            report.warn_of_changes(code.service.as_ref(), fields);
-        }
+        report.tolerate_unwritten(|field| {
+            let has_other_form = self.stored.get(field).is_some_and(|stored| Some(stored) != fields.get(field));
+            has_other_form && self.seen.get(field) == fields.get(field)
+        });
         report.tolerate_stored(&self.seen_report, |field| self.seen.get(field) == fields.get(field));
         if let Some(field) = self.lost_non_finite(fields, report) {
             report.refuse(&field, LOSS_REASON);

@@ -14,15 +14,18 @@ use serde_json::value::RawValue;
 
 use super::nodes::NodeChoice;
 use super::{HttpTransport, failure_of, known_id, refusal_of, rejected};
+use crate::json::marks::{Mark, has_marks};
+use crate::json::members::{Members, parse_elements};
 use crate::transport::{OutgoingRequest, TransportError};
+use crate::wire;
 
 impl HttpTransport {
-    /// `convert` reads the result of an item that has no error.
+    /// `convert` reads the result of an item that has no error. It also gets the mark of the item's output.
     pub(super) async fn batch<T>(
         &self,
         requests: Vec<OutgoingRequest>,
         suffix: String,
-        convert: fn(ItemResult) -> Result<T, String>,
+        convert: fn(ItemResult, Option<Mark>) -> Result<T, String>,
     ) -> Vec<Result<T, TransportError>> {
         let choices = match &self.nodes {
             Some(nodes) => nodes.choose_all(requests.iter().map(partition_key)),
@@ -39,7 +42,10 @@ impl HttpTransport {
         let results = choices.iter().zip(&requests).map(|(node, request)| {
             let unknown = |message| TransportError::OutcomeUnknown { id: known_id(request), message };
             match responses.get_mut(node).expect("each chosen node has a share") {
-                Ok(results) => convert(without_error(results.next().unwrap_or_default())?).map_err(unknown),
+                Ok(results) => {
+                    let (result, mark) = results.next().unwrap_or_default();
+                    convert(without_error(result)?, mark).map_err(unknown)
+                }
                 Err(TransportError::OutcomeUnknown { message, .. }) => Err(unknown(message.clone())),
                 Err(error) => Err(error.clone()),
             }
@@ -52,7 +58,10 @@ impl HttpTransport {
         node: NodeChoice,
         requests: &[&OutgoingRequest],
         suffix: &str,
-    ) -> Result<Vec<ItemResult>, TransportError> {
+    ) -> Result<Vec<(ItemResult, Option<Mark>)>, TransportError> {
+        if let Some(reason) = requests.iter().find_map(|request| wire::loss_as_item(&request.input)) {
+            return Err(TransportError::Rejected { code: 400, message: format!("an argument of the batch: {reason}") });
+        }
         let body =
             encode(requests).map_err(|error| TransportError::Rejected { code: 400, message: error.to_string() })?;
         let url = format!("{}/restate/batch{suffix}", self.base);
@@ -61,9 +70,18 @@ impl HttpTransport {
             builder = builder.header(&header.key, &header.value);
         }
         let response = self.exchange(builder.body(Full::new(body)).map_err(rejected), None).await?.into_body(None)?;
-        batch::parse_results(&response, requests.len())
-            .map_err(|error| TransportError::OutcomeUnknown { id: None, message: error.to_string() })
+        let results = batch::parse_results(&response, requests.len())
+            .map_err(|error| TransportError::OutcomeUnknown { id: None, message: error.to_string() })?;
+        let mut marks = output_marks(&response).unwrap_or_default().into_iter();
+        Ok(results.into_iter().map(|result| (result, marks.next().flatten())).collect())
     }
+}
+
+/// Returns the marks that follow the outputs in `response`, unless it has none at all.
+fn output_marks(response: &[u8]) -> Option<Vec<Option<Mark>>> {
+    let json = has_marks(response).then(|| str::from_utf8(response).ok())??;
+    let mark = |item| Mark::trailing(Members::parse_marked(item)?.get("output")?.as_bytes());
+    Some(parse_elements(json)?.into_iter().map(mark).collect())
 }
 
 fn partition_key(request: &OutgoingRequest) -> Option<PartitionKey> {
@@ -95,7 +113,9 @@ fn without_error(mut result: ItemResult) -> Result<ItemResult, TransportError> {
     Err(refusal_of(status, error.message, result.retry_after.map(Duration::from_secs), id))
 }
 
-pub(super) fn output(result: ItemResult) -> Result<Bytes, String> {
+pub(super) fn output(result: ItemResult, mark: Option<Mark>) -> Result<Bytes, String> {
     let output = result.output.ok_or("the response lacks the output")?;
-    Ok(Box::<str>::from(output).into_string().into())
+    let mut json = Box::<str>::from(output).into_string();
+    json.extend(mark.map(Mark::text));
+    Ok(json.into())
 }

@@ -1,7 +1,7 @@
 //! Encodes the parts of a transaction, and decodes their results.
 
 use abide_model::protocol::Failure;
-use abide_model::transaction::{self, PartRequest, results};
+use abide_model::transaction::{self, PartRequest};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
@@ -9,6 +9,7 @@ use super::{ResultsDecoder, TransactionError};
 use crate::calls::Request;
 use crate::calls::request::{RequestTarget, UNENCODABLE};
 use crate::calls::tuples::for_each_tuple;
+use crate::json::members::marked_elements;
 use crate::wire::{self, Encoded};
 
 /// The parts of a transaction: a tuple of 2 to 16 requests, or a `Vec` of requests with the same types.
@@ -92,10 +93,11 @@ pub(super) fn encode<C>(
             return Err(invalid("the part has another caller: create it from the client of the transaction"));
         }
         let input = request.input.map_err(unencodable)?;
-        if let Some(loss) = input.loss {
+        if let Some(loss) = input.loss.or_else(|| wire::loss_as_item(&input.bytes)) {
             argument.loss.get_or_insert(unencodable(loss).message);
         }
         argument.is_changed |= input.is_changed;
+        argument.has_hidden_loss |= input.has_hidden_loss;
         argument.has_lost_number |= input.has_lost_number;
         argument.sets.get_or_insert_default().extend(input.sets);
         parts.push(PartRequest { input: input.bytes, ..part });
@@ -105,13 +107,15 @@ pub(super) fn encode<C>(
 }
 
 fn split(array: &Bytes) -> Result<Vec<Bytes>, TransactionError> {
-    results::split(array).ok_or_else(|| TransactionError::unreadable("its result is not an array"))
+    let values = str::from_utf8(array).ok().and_then(marked_elements);
+    let values = values.ok_or_else(|| TransactionError::unreadable("its result is not an array"))?;
+    Ok(values.into_iter().map(|value| array.slice_ref(value.as_bytes())).collect())
 }
 
 /// Decodes one result like that of a single call, so that `()` accepts any value.
 fn decode<T: DeserializeOwned + 'static>(values: &[Bytes], position: usize) -> Result<T, TransactionError> {
     let value = values.get(position).ok_or_else(|| "it is missing".to_owned());
-    value.and_then(|value| wire::decode(value)).map_err(|reason| {
+    value.and_then(|value| wire::decode_result(value)).map_err(|reason| {
         let expected = std::any::type_name::<T>();
         TransactionError::unreadable(&format!("the result of part {position} is not a `{expected}`: {reason}"))
     })

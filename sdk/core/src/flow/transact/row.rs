@@ -221,7 +221,7 @@ fn mark(key: &[u8; 32]) -> Vec<u8> {
 
 /// Applies the journal's checks before the commit, because a committed step must not fail.
 fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, Terminal> {
-    let json = Encoded::in_step(value).and_then(Encoded::lossless);
+    let json = Encoded::verified(value).and_then(Encoded::lossless);
     let json = json.map_err(|reason| Terminal::new(500, format!("the step's value does not encode: {reason}")))?;
     if json.len() > POSTGRES_STEP_BYTES_MAX {
         let text = format!("the step's value has {} bytes, and the limit is {POSTGRES_STEP_BYTES_MAX}", json.len());

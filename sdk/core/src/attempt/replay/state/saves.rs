@@ -145,8 +145,9 @@ impl Replay {
         let of_entries: Vec<_> = report.collections.iter().filter_map(|it| it.lock().take_refusal()).collect();
         of_entries.into_iter().next().or_else(|| {
             let loss = report.refusal(|field| self.allowed_non_finite(field, fields)).map(|failure| failure.message);
-            // The save takes the next completion id, so a recorded refusal with that id is its own.
-            let state = Encoded { loss, is_changed: self.is_replaying(), ..Encoded::default() };
+            // The save takes the next completion id, so a recorded refusal with that id is its own. A replay must
+            // look for one at each save, and the numbers of later refusals count these saves in every attempt.
+            let state = Encoded { loss, is_changed: true, ..Encoded::default() };
             self.admit_stored(state).err().map(|message| Failure { message, ..refused_write("") })
         })
     }
