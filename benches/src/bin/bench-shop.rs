@@ -58,6 +58,7 @@ struct ShopOrder {
 
 #[handlers]
 impl ShopOrder {
+    #[handler]
     fn fill(&mut self, _cx: &mut Turn, (seed, lines): (u64, u64)) {
         self.lines = (seed..seed + lines).map(OrderLine::new).collect();
     }

@@ -184,7 +184,7 @@ pub use abide_sdk::{
     LogPage, LogWriter, Map, NoError, Object, Operation, OrDomain, OrTerminal, Priority, Promise, Race, Read, Registry,
     RegistryBuilder, RetryPolicy, SelectAll, Sent, Service, Shield, Slept, State, StateError, Step, StepError,
     StoredOrder, Terminal, Timeout, TransactionError, Transport, TransportError, Turn, UnknownTarget, Workflow,
-    at_await, client, decode_fields, encode_fields, handlers, helper, object, prelude, service, workflow,
+    at_await, client, decode_fields, encode_fields, handlers, helper, object, prelude, service, unchecked, workflow,
 };
 pub use abide_sdk::{Hit, HitCount, HitPage, IndexRequest, IndexValue, KeyPage, TypedQuery, is_replaying};
 

@@ -117,7 +117,7 @@ mod turn;
 mod warned;
 mod wire;
 
-pub use abide_macros::{HandlerError, IndexValue, handlers, helper, object, service, workflow};
+pub use abide_macros::{HandlerError, IndexValue, handlers, helper, object, service, unchecked, workflow};
 #[doc(inline)]
 pub use abide_model::authorization::AccessOperation;
 pub use abide_model::command::Priority;

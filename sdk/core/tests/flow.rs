@@ -216,6 +216,7 @@ impl Order {
         Err(OrderError::Empty)
     }
 
+    #[abide::unchecked]
     async fn fails_in_a_helper(&mut self, cx: &mut Flow) -> Result<(), OrderError> {
         cx.sleep(Duration::from_secs(1)).await?;
         self.total = 3;
@@ -282,6 +283,7 @@ impl Order {
         cx.timeout(Duration::from_secs(5), interrupted).await.unwrap_or_else(|elapsed| Ok(elapsed.to_string()))
     }
 
+    #[abide::unchecked]
     async fn helper_with_self(&mut self, cx: &mut Flow) -> Result<u32, Terminal> {
         self.total = 4;
         self.add_twice(cx).await?;

@@ -15,6 +15,7 @@ mod error_forms;
 mod error_replays;
 mod flow;
 mod foreign;
+mod guards;
 mod handlers;
 #[cfg(feature = "http")]
 mod http;

@@ -9,7 +9,7 @@ use crate::dispatch::{HandlerMethod, check_run, implementation};
 use crate::helper::CalledMethods;
 use crate::kept::KeptArgs;
 use crate::namesakes::Namesakes;
-use crate::{client, helper, kept, options};
+use crate::{client, guards, helper, kept, options};
 
 pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStream> {
     let kept = kept_options(options)?;
@@ -21,6 +21,9 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     let namesakes = Namesakes::of(&item);
     let called = CalledMethods::of(&item);
     let mut assertions = TokenStream::new();
+    for fault in guards::check_block(&mut item, kept.is_some()) {
+        faults.add(fault);
+    }
     for method in item.items.iter_mut().filter_map(method).filter(|method| !helper::is_marked(method)) {
         let may_be_helper = called.may_be_helper(method);
         if let Some(assertion) = namesakes.plain_method(method, may_be_helper) {

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use proc_macro2::{TokenStream, TokenTree};
-use quote::ToTokens as _;
+use quote::{ToTokens as _, quote};
 use syn::ext::IdentExt as _;
 use syn::{Error, ImplItemFn, ItemImpl, Result, Type, parse_quote};
 
 use crate::awaits::{self, BodyOwner};
+use crate::guards;
 
 const USAGE: &str = "`#[abide::helper]` belongs on a method that takes `&mut self` or `&self`";
 
@@ -19,14 +20,16 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     let Some(Type::Reference(receiver)) = method.sig.receiver().map(|receiver| &*receiver.ty) else {
         return Err(Error::new(method.sig.ident.span(), USAGE));
     };
-    if receiver.mutability.is_some() {
+    let is_exclusive = receiver.mutability.is_some();
+    let errors = guards::check_helper(&mut method).into_iter().map(Error::into_compile_error);
+    if is_exclusive {
         awaits::rewrite(&mut method.block, &BodyOwner::Helper { name: method.sig.ident.unraw().to_string() });
     }
     if method.sig.asyncness.is_some() {
         let guard = parse_quote!(let __abide_helper = ::abide::__private::macro_support::enter_helper(););
         method.block.stmts.insert(0, guard);
     }
-    Ok(method.into_token_stream())
+    Ok(quote!(#method #(#errors)*))
 }
 
 /// The methods that an `impl` block calls on `self` or `Self`. One that is no valid handler was meant as a helper, and

@@ -15,6 +15,7 @@ mod client;
 mod dispatch;
 mod duration;
 mod entity;
+mod guards;
 mod handler_error;
 mod handlers;
 mod helper;
@@ -159,6 +160,9 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 /// `private` hides it from the ingress. It also accepts the options of [`macro@object`], except `version`,
 /// `own_default`, `index`, `migrate`, `removed` and `state_ttl`.
 ///
+/// A handler that another method calls with its context needs `#[handler]`, even without options. Code that a replay
+/// would get wrong does not compile either; [`macro@unchecked`] lists it.
+///
 /// `#[handler(anonymous)]` opens a shared turn to callers without a token. It replaces the type's `require`.
 ///
 /// # Earlier versions
@@ -176,7 +180,7 @@ pub fn handlers(options: TokenStream, item: TokenStream) -> TokenStream {
 /// Marks a method that is a part of a handler. Clients cannot call it.
 ///
 /// In an `async fn` with `&mut self`, changes of `self` commit at each `.await`, and `cx.save()` works as in the handler.
-/// Without the attribute, they commit only after the method has returned.
+/// A plain method cannot commit, so a flow that awaits one with `&mut self` and its context does not compile.
 ///
 /// A helper may have any arguments, generics and result, and may call other helpers. It belongs in any `impl` block of
 /// the object or workflow, with or without `#[handlers]`. It commits nothing inside a step, or on a copy of the object.
@@ -185,6 +189,23 @@ pub fn handlers(options: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_attribute]
 pub fn helper(options: TokenStream, item: TokenStream) -> TokenStream {
     helper::expand(options.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into()
+}
+
+/// Allows code that [`macro@handlers`] and [`macro@helper`] would refuse. It belongs on a method, a statement or a
+/// `match` arm.
+///
+/// | refused | write instead |
+/// |---|---|
+/// | a clock, a random number or a new UUID outside of a step | `cx.now()`, `cx.random()`, `cx.random_u128()` |
+/// | Tokio's timers, `select!` or `spawn` outside of a step | `cx.sleep`, `cx.timeout`, `cx.race`, `cx.join` |
+/// | a step that changes a variable of its flow | a step that returns the value |
+/// | a call of a plain `async fn` with `&mut self` and the context | `#[abide::helper]` on that method |
+/// | a call of a handler that has no attribute | `#[abide::helper]` on that method, or `#[handler]` to keep it public |
+///
+/// The attribute changes nothing at run time, so a replay must still request the same operations.
+#[proc_macro_attribute]
+pub fn unchecked(options: TokenStream, item: TokenStream) -> TokenStream {
+    guards::expand_unchecked(options.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into()
 }
 
 /// Lets an index sort an enum without fields, or a newtype.

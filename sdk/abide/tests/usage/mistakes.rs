@@ -109,10 +109,12 @@ impl Novice {
         self.keys.lock().unwrap().insert((0, cx.random_u128()));
     }
 
+    #[abide::unchecked]
     async fn nap(&self, _cx: &mut Flow) {
         tokio::time::sleep(SECOND).await;
     }
 
+    #[abide::unchecked]
     async fn expires(&self, cx: &mut Flow, timeout: Duration) -> bool {
         tokio::time::timeout(timeout, cx.sleep(2 * MINUTE)).await.is_err()
     }

@@ -15,6 +15,7 @@ struct Stock {
 }
 
 impl Stock {
+    #[abide::helper]
     async fn deliver(&mut self, cx: &Flow) -> Result<(), Terminal> {
         cx.run("pack", || async { Ok(()) }).await?;
         self.stage = 1;

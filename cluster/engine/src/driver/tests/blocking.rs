@@ -36,6 +36,7 @@ impl Fetcher {
         cx.run("fetch", step).await
     }
 
+    #[handler]
     async fn yields(&mut self, cx: &mut Flow, name: String) -> Result<(), Terminal> {
         let step = || async move {
             BEGUN.lock().unwrap().push(name.clone());

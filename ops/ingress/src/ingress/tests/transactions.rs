@@ -36,6 +36,7 @@ impl Wallet {
         self.label = Some(label);
     }
 
+    #[handler]
     fn cookie(&mut self, cx: &mut Turn) -> bool {
         cx.headers().iter().any(|header| header.key == "cookie")
     }

@@ -73,6 +73,7 @@ impl Ferry {
 
 #[handlers]
 impl Ferry {
+    #[abide::unchecked]
     async fn hide(&mut self, cx: &mut Flow, place: String) -> Result<(), Terminal> {
         match place.as_str() {
             "save" => self.board(cx).await?,
@@ -93,6 +94,7 @@ impl Ferry {
     }
 
     /// Each call is followed by fewer uses of `self` than the one before it.
+    #[abide::unchecked]
     async fn cross(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         self.price(cx).await?;
         self.count_trip();
@@ -104,6 +106,7 @@ impl Ferry {
         Ok(())
     }
 
+    #[abide::unchecked]
     async fn serve(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         self.sell(cx).await
     }

@@ -29,6 +29,7 @@ macro_rules! build {
                     $cx.signal("go").await
                 }
 
+                #[abide::unchecked]
                 pub(super) async fn sign_in_method(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
                     self.save_in_method(cx).await
                 }
