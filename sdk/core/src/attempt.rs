@@ -14,6 +14,7 @@
 #[doc(hidden)]
 pub mod blocking;
 mod compare;
+pub(crate) mod hash_order;
 mod latest;
 #[doc(hidden)]
 pub mod monitor;

@@ -56,8 +56,8 @@
 //!
 //! State, arguments and step results are stored as JSON, which has no NaN and no infinity. Writing one fails with the
 //! name of the field. So does a value that does not decode. So does a variant of an untagged enum that would load as
-//! another one. `HashMap` and `HashSet` work in all of them. Their order differs in every
-//! replay, so sort the entries before a flow acts on each.
+//! another one. `HashMap` and `HashSet` work in all of them. Flows and helpers iterate over them in the order of their
+//! keys, so that a replay repeats it. A plain function gets another order in every replay.
 //!
 //! A handler's input and output have a JSON Schema if their types provide one, as numbers, strings, lists and maps do.
 //! For your own types, add `#[derive(schemars::JsonSchema)]` and the dependency `schemars = "1"`. The web UI builds

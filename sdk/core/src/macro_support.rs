@@ -2,6 +2,7 @@
 
 mod checked;
 pub mod error;
+pub mod hash_order;
 mod indexes;
 mod type_of;
 

@@ -10,13 +10,14 @@ mod defaults;
 mod diagnostics;
 mod eager;
 mod encodings;
-mod failed_flows;
 mod error_forms;
 mod error_replays;
+mod failed_flows;
 mod flow;
 mod foreign;
 mod guards;
 mod handlers;
+mod hash_order;
 #[cfg(feature = "http")]
 mod http;
 mod machine;

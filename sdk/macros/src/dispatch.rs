@@ -42,6 +42,7 @@ impl HandlerMethod {
             awaits::rewrite(&mut method.block, &awaits::BodyOwner::StatelessHandler);
         }
         if signature.is_flow() {
+            crate::hash_order::rewrite(&mut method.block);
             // A flow is `async` by definition, also when it does not wait.
             method.attrs.push(parse_quote!(#[allow(clippy::unused_async)]));
         }

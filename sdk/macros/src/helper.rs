@@ -25,6 +25,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     if is_exclusive {
         awaits::rewrite(&mut method.block, &BodyOwner::Helper { name: method.sig.ident.unraw().to_string() });
     }
+    crate::hash_order::rewrite_helper(&mut method);
     if method.sig.asyncness.is_some() {
         let guard = parse_quote!(let __abide_helper = ::abide::__private::macro_support::enter_helper(););
         method.block.stmts.insert(0, guard);

@@ -18,6 +18,7 @@ mod entity;
 mod guards;
 mod handler_error;
 mod handlers;
+mod hash_order;
 mod helper;
 mod index_value;
 mod indexes;

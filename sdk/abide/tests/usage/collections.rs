@@ -45,6 +45,15 @@ impl Shelf {
         cx.resolve_awakeable(id, &cx.signal::<Contents>("contents").await?)?;
         answer.await
     }
+
+    async fn label(&mut self, cx: &mut Flow) -> Result<Vec<String>, Terminal> {
+        let mut labels = Vec::new();
+        for (name, set) in &self.map {
+            labels.push(cx.run("label", || async { Ok(name.clone()) }).await?);
+            cx.object::<Self>(name).put((HashMap::new(), set.clone())).send();
+        }
+        Ok(labels)
+    }
 }
 
 async fn refill(world: &World, before: u8, after: Option<u8>) {
@@ -79,4 +88,11 @@ async fn arguments_with_collections_replay(world: World) {
     for key in ["sent", "called"] {
         assert_eq!(world.state::<Shelf>(key).map, contents(8).0);
     }
+}
+
+#[abide::test(bind(Shelf), crash_at_every_commit)]
+async fn loop_over_a_hash_map_replays_in_key_order(world: World) {
+    let shelf = world.client().object::<Shelf>("a");
+    shelf.put(contents(5)).await.unwrap();
+    assert_eq!(shelf.label().await.unwrap(), ["0", "1", "2", "3", "4"]);
 }

@@ -13,6 +13,7 @@ use std::task::{Context, Poll};
 use super::Slept;
 #[cfg(feature = "sqlx")]
 use super::transact::Enclosure;
+use crate::attempt::hash_order::check_operations;
 use crate::attempt::replay::{Contest, OpId, Replay};
 use crate::attempt::scope;
 use crate::error::{IntoTerminal, Terminal};
@@ -123,6 +124,7 @@ pub struct JoinAll<F: Future> {
 
 impl<F: Future> JoinAll<F> {
     pub(super) fn new(all: impl Iterator<Item = F>) -> Self {
+        check_operations(&all);
         Self { branches: all.map(Branch::new).collect() }
     }
 }
@@ -185,6 +187,7 @@ pub struct SelectAll<F: Future> {
 
 impl<F: Future> SelectAll<F> {
     pub(super) fn new(all: impl Iterator<Item = F>) -> Self {
+        check_operations(&all);
         Self { branches: all.map(Branch::new).collect() }
     }
 }

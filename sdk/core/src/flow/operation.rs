@@ -83,7 +83,8 @@ impl<T> Operation<T> {
             }
         };
         watch.poll(cx).map(|result| {
-            decode(author, result?).map_err(|reason| Failure::new(500, format!("the value does not fit its type: {reason}")))
+            decode(author, result?)
+                .map_err(|reason| Failure::new(500, format!("the value does not fit its type: {reason}")))
         })
     }
 }

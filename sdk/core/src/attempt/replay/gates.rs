@@ -35,6 +35,9 @@ pub(super) struct Gates {
 const KEY_ORDER_GATE: &str = "$abide.key order";
 /// In a flow with this gate, bounds that ascend only in stored order select entries. Level 13 returned none.
 const STORED_BOUNDS_GATE: &str = "$abide.stored bounds";
+/// A flow with this gate sorts its hash tables. One that iterated under an earlier build keeps their own order, which
+/// its replays repeat if the hasher has no seed.
+const HASH_ORDER_GATE: &str = "$abide.hash order";
 
 impl Gates {
     /// Returns whether gate `name` is open. The first answer holds for the whole attempt, so a gate in a loop stays
@@ -112,6 +115,14 @@ impl Replay {
         }
     }
 
+    /// See [`HASH_ORDER_GATE`]. A replay skips the code of a step, so that code does not decide.
+    pub(crate) fn sorts_hash_tables(&mut self) -> bool {
+        if self.is_in_step() {
+            return self.gates.evaluated.get(HASH_ORDER_GATE) != Some(&false);
+        }
+        self.pass_gate(HASH_ORDER_GATE)
+    }
+
     /// Returns the rest of the name of a recorded gate that starts with `prefix`.
     pub(super) fn recorded_gate(&self, prefix: &str) -> Option<&str> {
         self.gates.recorded.keys().find_map(|name| name.strip_prefix(prefix))
@@ -163,6 +174,7 @@ impl Attempt {
         let result = self.rehearse();
         let mut gates = std::mem::take(&mut replay.borrow_mut().gates.evaluated);
         gates.remove(STORED_BOUNDS_GATE);
+        gates.remove(HASH_ORDER_GATE);
         RehearsalReport { result, gates }
     }
 }
