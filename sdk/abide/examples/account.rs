@@ -27,10 +27,17 @@ struct Payments;
 
 #[handlers]
 impl Payments {
-    async fn pay_tomorrow(&self, cx: &mut Flow, (from, to, amount): (String, String, u32)) -> Result<(), Terminal> {
-        cx.run("notify", || async { Ok(()) }).await?; // any async code, such as a request to a mail server
-        cx.sleep(Duration::from_secs(24 * 60 * 60)).await?; // survives restarts
-        cx.object::<Account>(from).transfer((to, amount)).await.or_terminal()
+    async fn pay_tomorrow(&self, cx: &mut Flow, (from, amount): (String, u32)) -> Result<(), Terminal> {
+        cx.object::<Account>(&from).transfer(("payouts".to_owned(), amount)).await.or_terminal()?;
+        let payment = async {
+            cx.sleep(Duration::from_secs(24 * 60 * 60)).await?; // survives restarts
+            cx.run("pay", || async { Ok(()) }).await // any async code, such as a request to a bank
+        };
+        let result = payment.await;
+        if result.is_err() {
+            cx.object::<Account>("payouts").transfer((from, amount)).send(); // the undo
+        }
+        result
     }
 }
 

@@ -78,6 +78,7 @@ impl Card {
     }
 
     #[abide::helper]
+    #[abide::unchecked]
     async fn delegate(&mut self, cx: &Flow) -> Result<(), Terminal> {
         self.freeze(cx).await
     }
@@ -90,6 +91,7 @@ impl Card {
 
 #[handlers]
 impl Card {
+    #[abide::unchecked]
     async fn review(&mut self, cx: &mut Flow, place: String) -> Result<(), Terminal> {
         match place.as_str() {
             "method" => self.freeze(cx).await,

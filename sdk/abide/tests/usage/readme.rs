@@ -27,10 +27,17 @@ struct Payments;
 
 #[handlers]
 impl Payments {
-    async fn pay_tomorrow(&self, cx: &mut Flow, (from, to, amount): (String, String, u32)) -> Result<(), Terminal> {
-        cx.run("notify", || async { Ok(()) }).await?; // any async code, such as a request to a mail server
-        cx.sleep(Duration::from_secs(24 * 60 * 60)).await?; // survives restarts
-        cx.object::<Account>(from).transfer((to, amount)).await.or_terminal()
+    async fn pay_tomorrow(&self, cx: &mut Flow, (from, amount): (String, u32)) -> Result<(), Terminal> {
+        cx.object::<Account>(&from).transfer(("payouts".to_owned(), amount)).await.or_terminal()?;
+        let payment = async {
+            cx.sleep(Duration::from_secs(24 * 60 * 60)).await?; // survives restarts
+            cx.run("pay", || async { Ok(()) }).await // any async code, such as a request to a bank
+        };
+        let result = payment.await;
+        if result.is_err() {
+            cx.object::<Account>("payouts").transfer((from, amount)).send(); // the undo
+        }
+        result
     }
 }
 
@@ -48,10 +55,10 @@ async fn transfer_over_crashes_arrives_once(world: abide::testing::World) {
 async fn payment_over_crashes_and_cancellations_loses_no_money(world: abide::testing::World) {
     let client = world.client();
     client.object::<Account>("alice").deposit(100).await.unwrap();
-    let result = client.service::<Payments>().pay_tomorrow(("alice".to_owned(), "bob".to_owned(), 30)).await;
+    let result = client.service::<Payments>().pay_tomorrow(("alice".to_owned(), 30)).await;
     world.advance(Duration::from_secs(60)).await;
 
-    let balances = ["alice", "bob"].map(|key| world.state::<Account>(key).balance);
+    let balances = ["alice", "payouts"].map(|key| world.state::<Account>(key).balance);
     assert_eq!(balances, if result.is_ok() { [70, 30] } else { [100, 0] });
 }
 
@@ -59,9 +66,9 @@ async fn payment_over_crashes_and_cancellations_loses_no_money(world: abide::tes
 async fn payment_above_the_balance_changes_nothing(world: abide::testing::World) {
     let client = world.client();
     client.object::<Account>("alice").deposit(100).await.unwrap();
-    let result = client.service::<Payments>().pay_tomorrow(("alice".to_owned(), "bob".to_owned(), 101)).await;
+    let result = client.service::<Payments>().pay_tomorrow(("alice".to_owned(), 101)).await;
     world.advance(Duration::from_secs(60)).await;
 
     assert_eq!(result.unwrap_err().code(), 409);
-    assert_eq!(["alice", "bob"].map(|key| world.state::<Account>(key).balance), [100, 0]);
+    assert_eq!(["alice", "payouts"].map(|key| world.state::<Account>(key).balance), [100, 0]);
 }
