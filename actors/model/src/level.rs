@@ -36,6 +36,8 @@ pub const REQUEST_DIGESTS: u8 = LEVEL_17;
 pub const RETAINED_CANCELLATIONS: u8 = LEVEL_17;
 /// The promises of a workflow key without a run expire.
 pub const EARLY_PROMISE_EXPIRY: u8 = LEVEL_17;
+/// The result of a transaction keeps the white space after the value of every part.
+pub const SPACED_RESULTS: u8 = LEVEL_17;
 
 /// A cancelled flow first learns the outcomes of its awaited calls, and of the steps of a lost attempt. The previous
 /// release would replay such a journal on another path.

@@ -17,9 +17,11 @@ thread_local! {
     static IS_PAID: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
-async fn start(name: &'static str) -> Result<(), StepError> {
-    STARTED.with_borrow_mut(|started| started.push(name));
-    Ok(())
+fn start(name: &'static str) -> impl Future<Output = Result<(), StepError>> {
+    std::future::poll_fn(move |_| {
+        STARTED.with_borrow_mut(|started| started.push(name));
+        std::task::Poll::Ready(Ok(()))
+    })
 }
 
 async fn bank() -> Result<(), StepError> {

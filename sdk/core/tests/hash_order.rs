@@ -119,7 +119,7 @@ spellings!(SORTED: SortedPayroll, |cx, wages| {
         pay_each(cx, people).await?;
     }
     zipped { for (_, (person, _)) in (0..).zip(&wages) { pay(cx, *person).await?; } }
-    from_iter { for (person, _) in Vec::from_iter(wages) { pay(cx, person).await?; } }
+    built_from_iter { for (person, _) in Vec::from_iter(wages) { pay(cx, person).await?; } }
     flattened {
         let teams = Vec::from([wages]);
         for (person, _) in teams.iter().flatten() { pay(cx, *person).await?; }
@@ -190,7 +190,7 @@ impl Payroll {
         Ok(())
     }
 
-    async fn from_helper(&mut self, cx: &mut Flow, wages: Wages) -> Result<(), Terminal> {
+    async fn in_helper(&mut self, cx: &mut Flow, wages: Wages) -> Result<(), Terminal> {
         self.wages = wages;
         pay_each(cx, self.people()).await
     }
@@ -247,7 +247,7 @@ fn loop_over_a_hash_table_with_a_retry_pays_everyone_once_in_key_order() {
     for handler in SORTED {
         assert_eq!(paid(payroll::<SortedPayroll>(handler)), everyone(), "{handler}");
     }
-    for handler in ["in_helper", "from_helper", "in_operand"] {
+    for handler in ["in_helper", "in_helper", "in_operand"] {
         assert_eq!(paid(payroll::<Payroll>(handler)), everyone(), "{handler}");
     }
 }

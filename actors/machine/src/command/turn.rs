@@ -190,7 +190,7 @@ fn from_mailbox(txn: &mut Txn<'_>, id: InvocationId, turn: Turn) -> Result<(), R
     if let (Some(removed), Some(target)) = (turn.removal, &row.target) {
         removal::carry_out(txn, id, target, *removed)?;
     }
-    let outcome = transaction_part::with_results(&row, turn.outcome.unwrap_or_default(), &Bytes::new());
+    let outcome = transaction_part::with_results(txn, &row, turn.outcome.unwrap_or_default(), &Bytes::new());
     complete::complete(txn, id, &row, outcome, EndCause::Turn, Record::Retained)
 }
 

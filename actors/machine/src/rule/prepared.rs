@@ -203,7 +203,7 @@ impl<'a> PreparedTurn<'a> {
         if let (Some(removed), Some(target)) = (record.removal, &row.target) {
             removal::carry_out(txn, id, target, *removed)?;
         }
-        let outcome = transaction_part::with_results(row, record.outcome.unwrap_or_default(), of_successor);
+        let outcome = transaction_part::with_results(txn, row, record.outcome.unwrap_or_default(), of_successor);
         complete::complete(txn, id, row, outcome, EndCause::Flow, Record::Retained)
     }
 

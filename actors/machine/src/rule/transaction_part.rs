@@ -8,6 +8,7 @@ use abide_model::command::{Form, Invoke, OutboxBody, Outcome, OutcomeKind, Sink,
 use abide_model::effect::{Effect, Work};
 use abide_model::error::{INVALID_REQUEST, KEY_BUSY, TOO_LARGE, UNSUPPORTED};
 use abide_model::id::{InvocationId, Millis};
+use abide_model::level;
 use abide_model::limits::{PART_BYTES_MAX, PART_FLOW_WAIT_MS, PART_WAIT_MS, PARTS_MAX};
 use abide_model::protocol::Failure;
 use abide_model::table::{InvocationRow, Invocations, LaterParts, Objects, TimerKey, TimerKind, Timers};
@@ -214,9 +215,9 @@ pub(crate) fn excess(row: &InvocationRow, outcome: Option<&Outcome>) -> Option<F
 
 /// Combines the value of a part that commits with the result of its successor.
 #[inline]
-pub(crate) fn with_results(row: &InvocationRow, mut outcome: Outcome, of_successor: &Bytes) -> Outcome {
+pub(crate) fn with_results(txn: &Txn<'_>, row: &InvocationRow, mut outcome: Outcome, of_successor: &Bytes) -> Outcome {
     if let (Some(part), Some(OutcomeKind::Success(value))) = (of(row), &mut outcome.kind) {
-        *value = results::join(part, std::mem::take(value), of_successor);
+        *value = results::join(part, std::mem::take(value), of_successor, txn.has_level(level::SPACED_RESULTS));
     }
     outcome
 }

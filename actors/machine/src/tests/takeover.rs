@@ -90,11 +90,15 @@ proptest! {
         let mut effects = world.apply(lead(term));
         effects.retain(|effect| !matches!(effect, Effect::InterruptedSteps(_)));
         prop_assert_eq!(effects, expected);
-        // Only the numbers of attempts that are in flight have changed.
+        // Only the rows of attempts that are in flight have changed.
         for (id, mut row) in before.all::<Invocations>() {
             if matches!(row.status, Some(Status::Running(_))) {
                 row.attempt += 1;
                 row.modified_at = now;
+                // A step of that attempt may have run.
+                let lost_len = world.row(id).lost_len;
+                prop_assert!(lost_len == row.lost_len || lost_len == row.journal_len);
+                row.lost_len = lost_len;
             }
             prop_assert_eq!(world.row(id), row);
         }

@@ -146,7 +146,7 @@ fn cancel_signals_flows_and_ends_others() {
                 (_, "pending" | "first") | (Form::Turn, _) => {
                     assert_eq!(effects[1..], [end, abort(id(1), Some("k")), answered(5, Answer::Done)]);
                     assert_eq!(world.status(id(1)), "completed");
-                    assert!(world.object().is_idle());
+                    assert_eq!(world.object().is_idle(), place != "pending");
                 }
                 (Form::Flow | Form::Edit, _) => {
                     assert_eq!(answer(&effects), Answer::Appended);

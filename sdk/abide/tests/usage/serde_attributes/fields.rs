@@ -6,7 +6,7 @@ use std::fmt;
 use abide::prelude::*;
 
 use super::handlers::{DebugView, Destination, SampleObject, SampleWrite, StoredAt, top_level};
-use super::sample::{Sample, Sampled, Soundness, confused, confused_in, lossy, lossy_in, omitted, samples, sound};
+use super::sample::{Sampled, confused, confused_in, lossy, lossy_in, omitted, samples, sound};
 
 top_level!(Named, TwoNames, Omitting, Unread, Flattened, Transparent);
 
@@ -146,7 +146,7 @@ samples! { Flattened:
     lossy_in("owner", Self::with_label("owner", 1)),
     lossy_in("holder", Self::with_label("holder", 2)),
     lossy_in("editor", Self::with_label("editor", 2)),
-    Sample { value: Self::with_label("reviewer", 2), soundness: Soundness::ConfusedAtTopLevel("reviewer") },
+    lossy_in("reviewer", Self::with_label("reviewer", 2)),
     lossy_in("$abide.readers", Self::with_label("$abide.readers", 2)),
 }
 

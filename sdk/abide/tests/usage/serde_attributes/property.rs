@@ -124,20 +124,18 @@ impl ReloadProperty {
             let Sample { value: SampleTexts { written, copy }, soundness } = &self.samples[write.sample];
             let describe = |violation| format!("{written}: {violation} ({write:?}, reloads: {reloads:?})");
             let is_sound = name_in_refusal(*soundness, write.destination).is_none();
-            let is_confused = match soundness {
-                Soundness::Omitted | Soundness::Confused(_) => true,
-                Soundness::ConfusedAtTopLevel(_) => write.destination == Destination::TopLevel,
-                Soundness::Sound | Soundness::Lossy(_) => false,
-            };
-            let expected = if is_sound { Some(written) } else { copy.as_ref().filter(|_| !is_confused) };
+            let is_confused = !is_sound && matches!(soundness, Soundness::Omitted | Soundness::Confused(_));
+            let expected = if is_sound { Some(written) } else { copy.as_ref() };
             let outcome = self.write(world, write).await.map_err(describe)?;
             // A change that a field's JSON does not show may stay in memory until a load.
             let is_field =
                 matches!(write.destination, Destination::TopLevel | Destination::Field | Destination::Optional);
             let may_be_cached = is_field && !is_sound && model.values[&write.destination].first() == expected;
             match (&outcome, expected) {
-                (WriteOutcome::Stored, Some(value)) => apply(&mut model, write.destination, value),
-                (WriteOutcome::Refused, None) => {}
+                (WriteOutcome::Stored, Some(value)) if !is_confused || may_be_cached => {
+                    apply(&mut model, write.destination, value);
+                }
+                (WriteOutcome::Refused, _) if is_confused || expected.is_none() => {}
                 _ => return Err(describe(format!("it loads as {expected:?}, but its outcome is {outcome:?}"))),
             }
             outcomes.push(outcome);
@@ -185,10 +183,7 @@ fn apply(model: &mut DebugView, destination: Destination, value: &str) {
 fn name_in_refusal(soundness: Soundness, destination: Destination) -> Option<&'static str> {
     match (soundness, destination) {
         (Soundness::Sound, _) | (Soundness::Omitted, Destination::TopLevel) => None,
-        (
-            Soundness::Lossy(field) | Soundness::Confused(field) | Soundness::ConfusedAtTopLevel(field),
-            Destination::TopLevel,
-        ) => Some(field),
+        (Soundness::Lossy(field) | Soundness::Confused(field), Destination::TopLevel) => Some(field),
         (_, Destination::Field) => Some("direct"),
         (_, Destination::Optional) => Some("optional"),
         (_, Destination::List) => Some("list"),

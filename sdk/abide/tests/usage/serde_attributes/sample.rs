@@ -15,8 +15,6 @@ pub(super) enum Soundness {
     Lossy(&'static str),
     /// It would load with another meaning, so it is refused. The name is that of [`Soundness::Lossy`].
     Confused(&'static str),
-    /// Like [`Soundness::Confused`] at the top level, and like [`Soundness::Lossy`] elsewhere.
-    ConfusedAtTopLevel(&'static str),
 }
 
 pub(super) struct Sample<T> {

@@ -114,6 +114,12 @@ impl StateTracker {
                 written.insert(writer.stored_name(field).to_owned());
             }
         }
+        // The same holds if the flow replaces another spelling with that normal form.
+        for (field, json) in fields {
+            if self.stored.get(field) == Some(json) && self.seen.get(field).is_some_and(|seen| seen != json) {
+                written.insert(field.clone());
+            }
+        }
         written.extend(initial.iter().flat_map(|initial| changed_fields(initial, &next, None)));
         let is_default = |field: &String| {
             let is_new = !self.stored.contains_key(field) && !self.recorded.contains(field);

@@ -1,7 +1,7 @@
 //! Encodes the parts of a transaction, and decodes their results.
 
 use abide_model::protocol::Failure;
-use abide_model::transaction::{self, PartRequest};
+use abide_model::transaction::{self, PartRequest, results};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
@@ -9,7 +9,6 @@ use super::{ResultsDecoder, TransactionError};
 use crate::calls::Request;
 use crate::calls::request::{RequestTarget, UNENCODABLE};
 use crate::calls::tuples::for_each_tuple;
-use crate::json::members::marked_elements;
 use crate::wire::{self, Encoded};
 
 /// The parts of a transaction: a tuple of 2 to 16 requests, or a `Vec` of requests with the same types.
@@ -107,9 +106,7 @@ pub(super) fn encode<C>(
 }
 
 fn split(array: &Bytes) -> Result<Vec<Bytes>, TransactionError> {
-    let values = str::from_utf8(array).ok().and_then(marked_elements);
-    let values = values.ok_or_else(|| TransactionError::unreadable("its result is not an array"))?;
-    Ok(values.into_iter().map(|value| array.slice_ref(value.as_bytes())).collect())
+    results::split(array, true).ok_or_else(|| TransactionError::unreadable("its result is not an array"))
 }
 
 /// Decodes one result like that of a single call, so that `()` accepts any value.
