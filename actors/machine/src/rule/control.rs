@@ -53,7 +53,7 @@ pub(crate) fn carry_out(txn: &mut Txn<'_>, control: &Control) -> Result<Answer, 
         Verb::Pause | Verb::Resume if txn.get::<Invocations>(&id)?.is_some_and(|row| row.is_prepared()) => {
             Ok(prepared::refuse_order(id))
         }
-        Verb::Pause => unfinished(txn, id, |txn, id, row| Ok(pause::pause(txn, id, row))),
+        Verb::Pause => unfinished(txn, id, pause::pause),
         Verb::Resume => unfinished(txn, id, |txn, id, row| resume::resume(txn, id, row, control.version.as_deref())),
         Verb::Reschedule => {
             unfinished(txn, id, |txn, id, row| reschedule::reschedule(txn, id, row, control.execute_at))

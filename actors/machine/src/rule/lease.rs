@@ -114,7 +114,7 @@ pub(crate) fn interrupt(
 }
 
 /// Records that steps may have run without a result, so that a cancellation does not skip them.
-fn note_loss(txn: &Txn<'_>, id: InvocationId, row: &mut InvocationRow) -> Result<(), ReadError> {
+pub(crate) fn note_loss(txn: &Txn<'_>, id: InvocationId, row: &mut InvocationRow) -> Result<(), ReadError> {
     let applies = txn.has_level(level::SETTLED_CANCELS) && accept::can_listen(row) && !row.is_cancelled_at_rest;
     if applies && !is_idle(txn, id, row)? {
         row.lost_len = row.journal_len;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use abide::prelude::*;
-use abide::testing::World;
+use abide::testing::{OperatorOrder, World};
 use futures_util::StreamExt as _;
 
 use crate::SECOND;
@@ -167,6 +167,16 @@ fn saga_cancelled_at_any_time_and_crashed_at_any_commit_keeps_its_money() {
 async fn running_step_finishes_and_the_flow_completes(world: World) {
     let payment = world.client().object::<Purse>("alice").pay_out((3, false)).send().await.unwrap();
     cancel_after(&world, payment.id, 2 * SECOND).await;
+    assert!(!is_cancelled(&world, payment.id).await);
+    assert_eq!((balance(&world, "alice"), payments()), (-1, 1));
+}
+
+#[abide::test(bind(Purse))]
+async fn step_dropped_by_a_pause_runs_again(world: World) {
+    let payment = world.client().object::<Purse>("alice").pay_out((10, false)).send().await.unwrap();
+    world.advance(2 * SECOND).await;
+    world.control(payment.id, OperatorOrder::Pause).await.unwrap();
+    cancel_after(&world, payment.id, SECOND).await;
     assert!(!is_cancelled(&world, payment.id).await);
     assert_eq!((balance(&world, "alice"), payments()), (-1, 1));
 }
