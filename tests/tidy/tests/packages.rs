@@ -60,7 +60,7 @@ fn packaged_example_is_in_the_readme() {
     let program: Vec<_> = blocks.filter(|code| !code.starts_with("#[abide::test")).collect();
 
     let example = read("sdk/abide/examples/account.rs");
-    let (_, code) = example.split_once("use abide::prelude::*;\n\n").unwrap();
+    let (_, code) = example.split_once("\n\n").unwrap();
     assert_eq!(program.join("\n"), code);
 
     let tests = read("sdk/abide/tests/usage/readme.rs");

@@ -330,6 +330,7 @@ fn of_refusal(refusal: &Refusal) -> ErrorClass {
         }
     };
     let code = match refusal {
+        Refusal::Invalid(failure) if failure.has_code(error::KEY_REUSED) => error::KEY_REUSED,
         Refusal::Invalid(failure) => of_failure(failure.code).unwrap_or_else(|| refusal.code()),
         refusal => refusal.code(),
     };

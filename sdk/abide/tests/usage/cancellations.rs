@@ -1,6 +1,6 @@
 //! A cancelled flow learns the outcome of its work in progress, and a shield defers cancellations.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use abide::prelude::*;
@@ -15,6 +15,7 @@ const STOP_WAIT: Duration = Duration::from_secs(20);
 thread_local! {
     /// The payments of the bank, which ignores a repeated reference.
     static PAYMENTS: RefCell<BTreeSet<String>> = const { RefCell::new(BTreeSet::new()) };
+    static REQUESTS: Cell<u32> = const { Cell::new(0) };
 }
 
 async fn pay(reference: &str, answer_after: Duration) -> Result<(), StepError> {
@@ -88,6 +89,19 @@ impl Purse {
             Err("the bank is down".into())
         })
         .await
+    }
+
+    /// The bank pays, but its first `losses` answers do not arrive.
+    async fn pay_out_on_a_bad_line(&mut self, cx: &mut Flow, (losses, attempts): (u32, u32)) -> Result<(), Terminal> {
+        let bank = cx.run("bank", || async {
+            pay("bank", SECOND).await?;
+            REQUESTS.set(REQUESTS.get() + 1);
+            if REQUESTS.get() <= losses { Err("no answer".into()) } else { Ok(()) }
+        });
+        let policy = RetryPolicy::attempts(attempts).initial(2 * SECOND).exhausted(Exhausted::Pause);
+        bank.retry(policy).await?;
+        self.balance -= 1;
+        Ok(())
     }
 
     async fn give_forever(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
@@ -227,13 +241,44 @@ async fn interruptible_step_stops_at_once(world: World) {
 }
 
 #[abide::test(bind(Purse))]
-async fn step_that_fails_during_the_wait_gets_the_cancellation(world: World) {
+async fn step_that_always_fails_gets_the_cancellation(world: World) {
     for panics in [false, true] {
         let payment = world.client().object::<Purse>("alice").pay_at_a_broken_bank(panics).send().await.unwrap();
         cancel_after(&world, payment.id, SECOND).await;
         world.crash().await;
         world.advance(10 * SECOND).await;
         assert!(world.unfinished().is_empty() && is_cancelled(&world, payment.id).await, "{panics}");
+    }
+}
+
+#[test]
+fn step_whose_answer_is_lost_is_retried_in_spite_of_a_cancellation() {
+    // The cancellation arrives during the step, or during the delay of its retry.
+    for halves in [1, 3] {
+        let test = async |world: World| {
+            PAYMENTS.take();
+            REQUESTS.take();
+            let payment = world.client().object::<Purse>("alice").pay_out_on_a_bad_line((1, 9)).send().await.unwrap();
+            world.advance(halves * SECOND / 2).await;
+            while world.client().invocation(payment.id).cancel().await.is_err() && !world.unfinished().is_empty() {}
+            world.advance(120 * SECOND).await;
+            assert_money_adds_up(&world);
+        };
+        abide::testing::crash_at_every_commit(|| World::builder().bind::<Purse>(), test);
+    }
+}
+
+#[abide::test(bind(Purse))]
+async fn failed_step_gets_one_retry_if_its_policy_has_one_and_is_then_named(world: World) {
+    for (attempts, halves, requests) in [(9, 1, 2), (9, 3, 2), (1, 1, 1), (1, 3, 1)] {
+        REQUESTS.take();
+        let payment = world.client().object::<Purse>("a").pay_out_on_a_bad_line((99, attempts)).send().await.unwrap();
+        cancel_after(&world, payment.id, halves * SECOND / 2).await;
+        world.advance(5 * SECOND).await;
+        assert!(world.unfinished().is_empty() && is_cancelled(&world, payment.id).await);
+        assert_eq!(REQUESTS.get(), requests, "{attempts} attempts, cancelled after {halves} halves");
+        let details = format!("{:?}", world.invocation(payment.id).unwrap());
+        assert!(details.contains("abide-unknown-effect") && details.contains("step `bank`"), "{details}");
     }
 }
 

@@ -21,6 +21,7 @@ mod handled;
 mod helpers;
 mod history;
 mod inner;
+mod last_retries;
 mod lost_steps;
 mod mistakes;
 mod observation;

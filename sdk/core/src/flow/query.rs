@@ -64,7 +64,7 @@ impl Flow {
             let page = source(slot)?.keys(T::NAME, scope, after);
             page.await.map_err(step_error)
         };
-        self.run(&format!("keys {}", T::NAME), list).retry(retry_policy())
+        self.run(&format!("keys {}", T::NAME), list).retry(retry_policy()).interruptible()
     }
 
     fn query_step<T: Serialize + DeserializeOwned + 'static>(
@@ -75,7 +75,7 @@ impl Flow {
         let name = format!("{verb} {}.{}", draft.query.service, draft.query.index);
         let slot = self.replay.borrow().facts.queries.clone();
         draft.query.scope = draft.query.scope.take().or_else(|| self.own_scope());
-        self.run(&name, move || run_query::<T>(slot, draft)).retry(retry_policy())
+        self.run(&name, move || run_query::<T>(slot, draft)).retry(retry_policy()).interruptible()
     }
 
     fn own_scope(&self) -> Option<String> {

@@ -34,10 +34,21 @@ pub struct Step<F, Fut, T> {
     execution: Option<StepExecution>,
     retry: Option<RetryPolicy>,
     start: StartCondition,
-    is_interruptible: bool,
+    on_cancel: OnCancel,
     state: StepState<F, Fut>,
     limits: Option<Box<StepLimits>>,
     value: PhantomData<fn() -> T>,
+}
+
+/// The treatment of an unfinished step by a cancellation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnCancel {
+    /// It waits for the action, and retries a failed one once.
+    Learn,
+    /// It waits only for a running action, because the step's owner has another way to learn the outcome.
+    #[cfg(feature = "sqlx")]
+    Wait,
+    Stop,
 }
 
 enum StepState<F, Fut> {
@@ -110,7 +121,7 @@ where
             execution: None,
             retry: None,
             start: StartCondition::Eager,
-            is_interruptible: false,
+            on_cancel: OnCancel::Learn,
             state: StepState::New(action),
             limits: None,
             value: PhantomData,
@@ -120,6 +131,13 @@ where
     /// Makes the step wait until all earlier commands are durable, also in a handler with `eager_steps`.
     pub(super) fn after_commit(mut self) -> Self {
         self.start = StartCondition::Durable;
+        self
+    }
+
+    /// Keeps a cancellation from retrying or reporting the step after a failure.
+    #[cfg(feature = "sqlx")]
+    pub(super) fn settled_by_owner(mut self) -> Self {
+        self.on_cancel = OnCancel::Wait;
         self
     }
 
@@ -133,7 +151,7 @@ where
     /// Lets a cancellation drop the step at once, instead of waiting for its result. Use it for a long step whose effect
     /// needs no undo, such as a download. A [shield](crate::Flow::shield) still protects the step.
     pub fn interruptible(mut self) -> Self {
-        self.is_interruptible = true;
+        self.on_cancel = OnCancel::Stop;
         self
     }
 
@@ -196,9 +214,7 @@ where
                 .map_err(|reason| Failure::new(500, format!("the result of step `{}`: {reason}", self.name))),
             Err(error) => match error.into_final() {
                 Ok(failure) => Err(failure),
-                // The step gets the cancellation instead of a retry.
-                Err(_) if self.replay.borrow().is_cancelled(begun.op) => return,
-                Err(error) => match self.retryable(begun.completion, &error) {
+                Err(error) => match self.retryable(begun, &error) {
                     Some(exhausted) => Err(exhausted),
                     None => return,
                 },
@@ -209,12 +225,22 @@ where
     }
 
     /// Schedules a retry, or returns the step's failure if its own policy is exhausted.
-    fn retryable(&self, completion: u32, Retryable { error, after }: &Retryable) -> Option<Failure> {
+    fn retryable(
+        &self,
+        &Begun { completion, op, .. }: &Begun,
+        Retryable { error, after }: &Retryable,
+    ) -> Option<Failure> {
         let error = with_causes(error.as_ref());
         let mut replay = self.replay.borrow_mut();
         let failures = replay.count_failure(completion);
         let jitter = replay.jitter(failures);
         let next = self.retry.map(|policy| policy.after(failures, jitter));
+        if self.on_cancel == OnCancel::Learn {
+            replay.note_failed_step(op, &self.name);
+        }
+        if replay.is_cancelled(op) && !replay.grants_last_retry(op, completion, failures, next) {
+            return None;
+        }
         let failure = Failure::new(500, format!("step `{}`: {error}", self.name));
         if matches!(next, Some(Next::Fail(_))) {
             return Some(failure);
@@ -254,8 +280,13 @@ where
         loop {
             match std::mem::replace(&mut self.state, StepState::Done) {
                 StepState::New(action) => {
-                    let (completion, op) = self.replay.borrow_mut().begin_step(&self.name, self.is_interruptible);
-                    let execution = self.replay.borrow_mut().count_step(Rc::clone(&self.name), completion);
+                    let mut replay = self.replay.borrow_mut();
+                    let (completion, op) = replay.begin_step(&self.name, self.on_cancel == OnCancel::Stop);
+                    if self.on_cancel == OnCancel::Learn {
+                        replay.note_earlier_failure(op, completion, &self.name);
+                    }
+                    let execution = replay.count_step(Rc::clone(&self.name), completion);
+                    drop(replay);
                     self.execution = Some(execution);
                     let begun = Begun { completion, op, watch: Watch::new(&self.replay, op) };
                     self.state = StepState::Waiting { begun, action };

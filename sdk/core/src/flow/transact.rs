@@ -127,7 +127,7 @@ where
         let row = StepRow::new(&flow.replay, &name, key, pool);
         let unsettled = UnsettledStep { flow: &flow, name: &name };
         // The transaction commits once, so a crash must not change the results that lead to it.
-        let mut step = flow.run(&name, || row.execute(session, action)).after_commit();
+        let mut step = flow.run(&name, || row.execute(session, action)).after_commit().settled_by_owner();
         if let Some(policy) = retry {
             step = step.retry(policy);
         }
@@ -198,7 +198,7 @@ async fn settle<T: Serialize + DeserializeOwned + 'static>(
     let policy = RetryPolicy::forever().max_interval(SETTLE_INTERVAL_MAX);
     let mut was_cancelled = failure.is_cancelled();
     let result = loop {
-        match flow.run(&name, || row.give_up(&failure)).after_commit().retry(policy).await {
+        match flow.run(&name, || row.give_up(&failure)).after_commit().settled_by_owner().retry(policy).await {
             Ok(StepSettlement::Committed(value)) => break Ok(value),
             Ok(StepSettlement::RolledBack) => break Err(failure.clone()),
             Err(error) if error.is_cancelled() => was_cancelled = true,

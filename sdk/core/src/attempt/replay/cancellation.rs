@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | a shield | its end | the results inside it, and those of steps and timeouts |
 //! | running steps, and those of [`super::lost_steps`] | their results, or `handlers.stop_wait` | their results |
+//! | the [`super::last_retries`] of failed steps | their results or failures | their results |
 //! | the awaited [`super::callees`] | their outcomes, or a timer | their successes, and the results of timeouts |
 //!
 //! It then interrupts all awaited operations at once, so no branch of a join misses it.
@@ -14,6 +15,7 @@
 //! The wait for steps needs no journal entry. Every release reveals a journaled step before a cancellation, wherever the
 //! result stands.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Context;
@@ -35,6 +37,8 @@ pub(super) struct Cancellations {
     /// Whether [`level::SETTLED_CANCELS`] is in force, so that the attempt may journal decisions.
     pub(super) may_journal: bool,
     pub(super) lost: Option<Box<LostSteps>>,
+    /// The names of the steps that have failed, and may have had their effect.
+    pub(super) failed: BTreeMap<OpId, Rc<str>>,
     pub(super) callees: CancelledCallees,
     pub(super) withheld: Vec<WithheldCall>,
     /// Present while the cancellation waits for steps.
@@ -46,6 +50,7 @@ impl Cancellations {
         Self {
             may_journal: level.has(level::SETTLED_CANCELS),
             lost: (lost_len > 0).then(|| Box::new(LostSteps::new(lost_len))),
+            failed: BTreeMap::new(),
             callees: CancelledCallees::default(),
             withheld: Vec::new(),
             step_deadline: None,
@@ -54,7 +59,7 @@ impl Cancellations {
 }
 
 /// Names the gate which proves that the code has received the cancellation at `index` in place of a step's result.
-pub(super) fn received_gate(index: u32) -> String {
+fn received_gate(index: u32) -> String {
     format!("$abide.cancellation {index}")
 }
 
@@ -80,7 +85,7 @@ impl Replay {
     /// Returns whether a cancellation keeps step `op` from starting.
     #[inline]
     pub(super) fn is_barred(&self, op: OpId) -> bool {
-        self.is_cancelled(op) && !self.may_have_begun(op)
+        self.is_cancelled(op) && !self.may_have_begun(op) && !self.has_last_retry(op)
     }
 
     /// Returns whether a cancellation has stopped waiting for step `op`, which has started.
@@ -109,7 +114,7 @@ impl Replay {
         if self.reveal_finished_step() {
             return true;
         }
-        if self.cancellations.step_deadline.is_some() {
+        if self.cancellations.step_deadline.is_some() || self.awaits_last_retry() {
             return false;
         }
         self.cancellations.lost = None;
@@ -143,6 +148,7 @@ impl Replay {
     /// has stopped any.
     fn stop_steps(&mut self) -> bool {
         let mut awaited = self.lost_steps_to_repeat();
+        awaited.extend(self.due_last_retries().into_iter().filter(|(op, _)| !self.may_have_begun(*op)));
         let mut has_stopped = false;
         for completion in self.steps.running_ids().collect::<Vec<_>>() {
             let Some(op) = self.ops.pending_on(&NotificationId::Completion(completion)) else { continue };
@@ -154,6 +160,7 @@ impl Replay {
             let is_unstarted = job.is_some_and(|job| job.postpone());
             if is_unstarted || self.ops.stops_at_once(op) {
                 self.steps.remove_running(completion);
+                self.end_retries(completion);
                 has_stopped = true;
             } else if let Some(name) = self.steps.running_name(completion) {
                 awaited.push((op, Rc::clone(name)));
@@ -189,6 +196,7 @@ impl Replay {
         if let Some(lost) = &mut self.cancellations.lost {
             lost.forget(op);
         }
+        self.cancellations.failed.remove(&op);
         self.report_cut_off(&format!("step `{name}`"));
     }
 
@@ -207,6 +215,9 @@ impl Replay {
 
     /// Reveals the cancellation at `place`.
     fn interrupt(&mut self, place: usize) {
+        let interrupted = self.interrupted();
+        self.report_failed_steps(&interrupted);
+
         let cancellation = self.results.remove(place);
         let index = cancellation.as_ref().map_or(u32::MAX, |event| event.index);
         self.handled.reveal(index);
@@ -214,7 +225,6 @@ impl Replay {
         self.outgoing.close_window();
         self.drop_repeated_cancellations();
 
-        let interrupted = self.interrupted();
         #[cfg(feature = "sqlx")]
         self.postgres.note_cancellation(cancellation, interrupted.len());
         // After a crash, the step must not run beside an undo that has begun.
@@ -231,6 +241,18 @@ impl Replay {
             self.resolve(op, Err(failure.clone()));
         }
         self.forget_callees(&failure);
+    }
+
+    pub(super) fn cancellation_index(&self) -> Option<u32> {
+        if !self.results.has_cancel() {
+            return None;
+        }
+        self.results.events().find(|event| event.is_cancel()).map(|event| event.index)
+    }
+
+    /// Returns whether an earlier attempt has received the waiting cancellation in place of a step's result.
+    pub(super) fn has_received_cancellation(&self) -> bool {
+        self.cancellation_index().is_some_and(|index| self.has_gate(&received_gate(index)))
     }
 
     /// Drops the cancellations that have arrived while the first one waited. They would interrupt the flow's undo.

@@ -12,7 +12,6 @@ use std::rc::Rc;
 
 use abide_model::limits::UNCOMMITTED_STEPS_MAX;
 
-use super::cancellation::received_gate;
 use super::{OpId, Replay};
 
 pub(super) struct LostSteps {
@@ -78,18 +77,11 @@ impl Replay {
         (is_on_lost_path || lost.eager_room > 0 || !lost.doubtful.is_empty()).then_some(lost)
     }
 
-    fn cancellation_index(&self) -> Option<u32> {
-        if !self.results.has_cancel() {
-            return None;
-        }
-        self.results.events().find(|event| event.is_cancel()).map(|event| event.index)
-    }
-
     /// Returns the lost steps that the cancellation waits for, with their names.
     pub(super) fn lost_steps_to_repeat(&mut self) -> Vec<(OpId, Rc<str>)> {
-        let is_received = self.cancellation_index().is_some_and(|index| self.has_gate(&received_gate(index)));
+        let is_received = self.has_received_cancellation();
         let Some(mut lost) = self.cancellations.lost.take() else { return Vec::new() };
-        // A step that waits for its retry has failed, so its outcome is known.
+        // A step that waits for its retry has failed, so the lost attempt was not running it.
         lost.doubtful.retain(|op, _| !is_received && !self.defer_step(*op));
         let steps = lost.doubtful.iter().filter(|(op, _)| !self.is_replaying() && !self.ops.is_shielded(**op));
         let steps = steps.map(|(op, name)| (*op, Rc::clone(name))).collect();

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::command::Next;
+use abide_model::id::Millis;
 use abide_model::limits::FAILURE_MESSAGE_BYTES_MAX;
 use abide_model::protocol::{Code, Failure, NotificationId, RawMessage};
 use abide_model::retries::{COUNTED_STEPS_MAX, RetryWake, SHARED_RETRIES_MAX, StepRetries, StepRetry};
@@ -79,6 +80,23 @@ impl Replay {
         schedule.deadlines.insert((due.min(now.plus(UNREPORTED_MS_MAX).0), completion));
         let step = StepRetry { completion, failures, due, message: failure.message, shared_from: 0 };
         schedule.steps.insert(completion, step);
+    }
+
+    /// Returns the due time of a step that has failed.
+    #[inline]
+    pub(super) fn retry_due(&self, completion: u32) -> Option<Millis> {
+        self.retries.as_ref()?.steps.get(&completion).map(|step| Millis(step.due))
+    }
+
+    pub(super) fn has_no_retry_left(&self, completion: u32) -> bool {
+        self.retry_due(completion) == Some(Millis(StepRetry::NEVER))
+    }
+
+    /// Denies a failed step further retries. Only the report of this attempt stores that, so a crash repeats the step.
+    pub(super) fn end_retries(&mut self, completion: u32) {
+        if let Some(step) = self.retries.as_mut().and_then(|schedule| schedule.steps.get_mut(&completion)) {
+            step.due = StepRetry::NEVER;
+        }
     }
 
     /// Sends the new failures of an attempt that continues, so that their delays and counts survive a crash.

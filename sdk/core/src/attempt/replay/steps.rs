@@ -30,7 +30,7 @@ pub(super) struct StepStarts {
 
 struct RunningStep {
     name: Rc<str>,
-    /// Whether a lost attempt may have begun it.
+    /// Whether it runs in spite of a cancellation, because an earlier attempt may have had its effect.
     is_repeated: bool,
     _monitored: Option<MonitoredStep>,
 }
@@ -141,9 +141,13 @@ impl Replay {
 
     pub(crate) fn step_started(&mut self, completion: u32, name: Rc<str>) {
         let _monitored = self.postponed.monitor.as_ref().map(|monitor| MonitoredStep::start(monitor, &name));
-        let is_repeated = self.cancellations.lost.as_mut().is_some_and(|lost| {
-            self.ops.pending_on(&NotificationId::Completion(completion)).is_some_and(|op| lost.forget(op))
-        });
+        let op = || self.ops.pending_on(&NotificationId::Completion(completion));
+        let is_last_retry = self.results.has_cancel() && op().is_some_and(|op| self.has_last_retry(op));
+        let is_lost = self.cancellations.lost.as_mut().is_some_and(|lost| op().is_some_and(|op| lost.forget(op)));
+        if is_last_retry {
+            self.end_retries(completion);
+        }
+        let is_repeated = is_last_retry || is_lost;
         self.steps.running.insert(completion, RunningStep { name, is_repeated, _monitored });
     }
 
