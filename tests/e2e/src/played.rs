@@ -315,9 +315,9 @@ impl Message {
         while rest.has_remaining() {
             let head = get_varint(&mut rest);
             let tag = u32::try_from(head >> 3).unwrap();
-            let number = get_varint(&mut rest);
+            let number = if head & 7 == 1 { rest.get_u64_le() } else { get_varint(&mut rest) };
             match head & 7 {
-                0 => fields.push((tag, number, Bytes::new())),
+                0 | 1 => fields.push((tag, number, Bytes::new())),
                 2 => fields.push((tag, 0, rest.split_to(usize::try_from(number).unwrap()))),
                 kind => panic!("a field of kind {kind}"),
             }
