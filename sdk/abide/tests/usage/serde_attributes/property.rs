@@ -124,15 +124,16 @@ impl ReloadProperty {
             let Sample { value: SampleTexts { written, copy }, soundness } = &self.samples[write.sample];
             let describe = |violation| format!("{written}: {violation} ({write:?}, reloads: {reloads:?})");
             let is_sound = name_in_refusal(*soundness, write.destination).is_none();
-            let is_confused = !is_sound && matches!(soundness, Soundness::Omitted | Soundness::Confused(_));
+            let is_confused = !is_sound && !matches!(soundness, Soundness::Lossy(_));
             let expected = if is_sound { Some(written) } else { copy.as_ref() };
             let outcome = self.write(world, write).await.map_err(describe)?;
             // A change that a field's JSON does not show may stay in memory until a load.
             let is_field =
                 matches!(write.destination, Destination::TopLevel | Destination::Field | Destination::Optional);
             let may_be_cached = is_field && !is_sound && model.values[&write.destination].first() == expected;
+            let may_be_missed = may_be_cached || is_field && matches!(soundness, Soundness::Namesake);
             match (&outcome, expected) {
-                (WriteOutcome::Stored, Some(value)) if !is_confused || may_be_cached => {
+                (WriteOutcome::Stored, Some(value)) if !is_confused || may_be_missed => {
                     apply(&mut model, write.destination, value);
                 }
                 (WriteOutcome::Refused, _) if is_confused || expected.is_none() => {}
@@ -184,6 +185,7 @@ fn name_in_refusal(soundness: Soundness, destination: Destination) -> Option<&'s
     match (soundness, destination) {
         (Soundness::Sound, _) | (Soundness::Omitted, Destination::TopLevel) => None,
         (Soundness::Lossy(field) | Soundness::Confused(field), Destination::TopLevel) => Some(field),
+        (Soundness::Namesake, Destination::TopLevel) => Some(""),
         (_, Destination::Field) => Some("direct"),
         (_, Destination::Optional) => Some("optional"),
         (_, Destination::List) => Some("list"),

@@ -15,6 +15,8 @@ pub(super) enum Soundness {
     Lossy(&'static str),
     /// It would load with another meaning, so it is refused. The name is that of [`Soundness::Lossy`].
     Confused(&'static str),
+    /// A variant with the serde name of another one. It is refused, but in a field only `PartialEq` shows it.
+    Namesake,
 }
 
 pub(super) struct Sample<T> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::sample::{confused, lossy, samples, sound};
+use super::sample::{Sample, Soundness, confused, lossy, samples, sound};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", rename_all_fields = "PascalCase")]
@@ -49,7 +49,7 @@ pub(super) enum OneWayVariant {
 samples! { OneWayVariant:
     sound(Self::Open),
     sound(Self::SharedCase { two_words: None }),
-    confused(Self::Reopened),
+    Sample { value: Self::Reopened, soundness: Soundness::Namesake },
     lossy(Self::SharedCase { two_words: Some(1) }),
     lossy(Self::OwnCase { word: 1 }),
     lossy(Self::Unwritten),
