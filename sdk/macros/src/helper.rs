@@ -10,23 +10,25 @@ use syn::{Error, ImplItemFn, ItemImpl, Result, Type, parse_quote};
 use crate::awaits::{self, BodyOwner};
 use crate::guards;
 
-const USAGE: &str = "`#[abide::helper]` belongs on a method that takes `&mut self` or `&self`";
+const USAGE: &str = "`#[abide::helper]` belongs on a function, or on a method that takes `&mut self` or `&self`";
 
 pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStream> {
     if !options.is_empty() {
         return Err(Error::new_spanned(options, "a helper has no options, because it runs with those of its handler"));
     }
     let mut method: ImplItemFn = syn::parse2(item).map_err(|error| Error::new(error.span(), USAGE))?;
-    let Some(Type::Reference(receiver)) = method.sig.receiver().map(|receiver| &*receiver.ty) else {
-        return Err(Error::new(method.sig.ident.span(), USAGE));
+    let is_exclusive = match method.sig.receiver().map(|receiver| &*receiver.ty) {
+        Some(Type::Reference(receiver)) => receiver.mutability.is_some(),
+        Some(_) => return Err(Error::new(method.sig.ident.span(), USAGE)),
+        None => false,
     };
-    let is_exclusive = receiver.mutability.is_some();
     let errors = guards::check_helper(&mut method).into_iter().map(Error::into_compile_error);
     if is_exclusive {
         awaits::rewrite(&mut method.block, &BodyOwner::Helper { name: method.sig.ident.unraw().to_string() });
     }
     crate::hash_order::rewrite_helper(&mut method);
-    if method.sig.asyncness.is_some() {
+    // A free function cannot commit an object that it borrows, so the checks of a plain function still apply.
+    if method.sig.asyncness.is_some() && method.sig.receiver().is_some() {
         let guard = parse_quote!(let __abide_helper = ::abide::__private::macro_support::enter_helper(););
         method.block.stmts.insert(0, guard);
     }

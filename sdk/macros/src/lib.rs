@@ -178,13 +178,16 @@ pub fn handlers(options: TokenStream, item: TokenStream) -> TokenStream {
     handlers::expand(options.into(), item.into()).unwrap_or_else(syn::Error::into_compile_error).into()
 }
 
-/// Marks a method that is a part of a handler. Clients cannot call it.
+/// Marks a method or a function that is a part of a handler. Clients cannot call it.
 ///
 /// In an `async fn` with `&mut self`, changes of `self` commit at each `.await`, and `cx.save()` works as in the handler.
 /// A plain method cannot commit, so a flow that awaits one with `&mut self` and its context does not compile.
 ///
 /// A helper may have any arguments, generics and result, and may call other helpers. It belongs in any `impl` block of
 /// the object or workflow, with or without `#[handlers]`. It commits nothing inside a step, or on a copy of the object.
+///
+/// Every helper iterates over a `HashMap` or `HashSet` in a fixed order, like a flow. A function without `self` commits
+/// no state.
 ///
 /// Flows in flight continue when a plain method gets the attribute.
 #[proc_macro_attribute]
