@@ -1,13 +1,14 @@
 //! Flows that iterate over a `HashMap` or `HashSet`, whose own order differs in every attempt.
 
 mod healthy;
+mod upgrades;
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
-use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use abide::prelude::*;
+use abide_model::level::{self, FeatureLevel};
 use abide_model::protocol::Code;
 use futures_util::future;
 use futures_util::stream::{self, StreamExt as _};
@@ -16,7 +17,6 @@ use serde_json::json;
 use crate::machine::{Ended, World, json};
 
 type Wages = HashMap<u32, u64>;
-type UnseededWages = HashMap<u32, u64, BuildHasherDefault<DefaultHasher>>;
 
 const PEOPLE: u32 = 12;
 
@@ -40,6 +40,32 @@ async fn pay_each(cx: &Flow, people: impl IntoIterator<Item = u32>) -> Result<()
         pay(cx, person).await?;
     }
     Ok(())
+}
+
+#[abide::helper]
+async fn pay_wages(cx: &Flow, wages: &Wages) -> Result<(), Terminal> {
+    for person in wages.keys() {
+        pay(cx, *person).await?;
+    }
+    Ok(())
+}
+
+#[abide::helper]
+fn list_people(wages: &Wages) -> Vec<u32> {
+    wages.keys().copied().collect()
+}
+
+/// Returns two teams, whose keys fall as their people rise.
+fn teams() -> HashMap<u32, HashSet<u32>> {
+    HashMap::from([(1, (0..PEOPLE / 2).collect()), (0, (PEOPLE / 2..PEOPLE).collect())])
+}
+
+fn members(teams: &[Wages]) -> impl Iterator<Item = (&u32, &u64)> {
+    teams.iter().flatten()
+}
+
+fn each_team(teams: &HashMap<u32, HashSet<u32>>) -> impl Iterator<Item = &HashSet<u32>> {
+    teams.values()
 }
 
 fn people_of(wages: &Wages) -> impl Iterator<Item = u32> {
@@ -124,6 +150,24 @@ spellings!(SORTED: SortedPayroll, |cx, wages| {
         let teams = Vec::from([wages]);
         for (person, _) in teams.iter().flatten() { pay(cx, *person).await?; }
     }
+    flattened_lookups {
+        let teams = teams();
+        for person in [1, 7, 0].iter().filter_map(|team| teams.get(team)).flatten() { pay(cx, *person).await?; }
+        drop(wages);
+    }
+    flattened_variable {
+        let teams = HashMap::from([(0, wages)]);
+        let all = teams.values();
+        for (person, _) in all.flatten() { pay(cx, *person).await?; }
+    }
+    flattened_iterators {
+        let teams = HashMap::from([(0, wages)]);
+        let people: Vec<_> = teams.get(&0).map(HashMap::keys).into_iter().flatten().copied().collect();
+        pay_each(cx, people).await?;
+    }
+    flat_mapped_by_path { pay_each(cx, [wages].into_iter().flat_map(HashMap::into_keys)).await? }
+    free_helper { pay_wages(cx, &wages).await? }
+    free_sync_helper { pay_each(cx, list_people(&wages)).await? }
     flat_mapped { for (person, _) in [(0, wages)].iter().flat_map(|(_, team)| team) { pay(cx, *person).await?; } }
     in_macro {
         let order = json!({ "people": wages.keys().collect::<Vec<_>>() });
@@ -165,6 +209,8 @@ spellings!(REFUSED: RefusedPayroll, |cx, wages| {
     joined { cx.join_all(people_of(&wages).map(|person| pay(cx, person))).await }
     selected { cx.select_all(people_of(&wages).map(|person| pay(cx, person))).await.1? }
     joined_by_another_crate { future::join_all(people_of(&wages).map(|person| pay(cx, person))).await }
+    flattened { for (person, _) in members(&[wages]) { pay(cx, *person).await?; } }
+    hidden_tables { for person in each_team(&teams()).flatten() { pay(cx, *person).await?; } drop(wages); }
     truncated { for person in people_of(&wages).take(3) { pay(cx, person).await?; } }
     unsortable { for person in people_of(&wages).map(Unsortable) { pay(cx, person.0).await?; } }
 });
@@ -190,7 +236,7 @@ impl Payroll {
         Ok(())
     }
 
-    async fn in_helper(&mut self, cx: &mut Flow, wages: Wages) -> Result<(), Terminal> {
+    async fn in_sync_helper(&mut self, cx: &mut Flow, wages: Wages) -> Result<(), Terminal> {
         self.wages = wages;
         pay_each(cx, self.people()).await
     }
@@ -209,23 +255,24 @@ impl Payroll {
         cx.select_all(wages.values().map(|wage| cx.sleep(Duration::from_secs(*wage)))).await.0
     }
 
-    async fn unseeded_before(&mut self, cx: &mut Flow, wages: UnseededWages) -> Result<(), Terminal> {
-        pay_each(cx, unseeded_people(&wages)).await
-    }
-
-    async fn unseeded(&mut self, cx: &mut Flow, wages: UnseededWages) -> Result<(), Terminal> {
-        pay_each(cx, wages.keys().copied()).await
+    async fn totals(&mut self, _cx: &mut Flow) -> (f64, f64) {
+        let prices: HashMap<_, _> = prices().collect();
+        (prices.values().sum(), prices.values().product::<f64>())
     }
 }
 
-/// Iterates like a flow of a build that does not sort.
-fn unseeded_people(wages: &UnseededWages) -> Vec<u32> {
-    wages.keys().copied().collect()
+/// Their sum and their product are rounded differently in most orders.
+fn prices() -> impl Iterator<Item = (u32, f64)> {
+    (1..200).map(|item| (item, 10.0 / f64::from(item)))
 }
+
+const SORTING_LEVEL: FeatureLevel = FeatureLevel(level::RANDOM_SECRETS as u32);
 
 fn payroll<T: abide::Handlers>(handler: &str) -> World {
     REQUESTS.take();
-    World::new::<T>(handler, json(wages()))
+    let mut world = World::new::<T>(handler, json(wages()));
+    world.level = SORTING_LEVEL;
+    world
 }
 
 /// Retries the flow after the bank's failure, and returns the people that the bank has paid.
@@ -247,7 +294,7 @@ fn loop_over_a_hash_table_with_a_retry_pays_everyone_once_in_key_order() {
     for handler in SORTED {
         assert_eq!(paid(payroll::<SortedPayroll>(handler)), everyone(), "{handler}");
     }
-    for handler in ["in_helper", "in_helper", "in_operand"] {
+    for handler in ["in_helper", "in_sync_helper", "in_operand"] {
         assert_eq!(paid(payroll::<Payroll>(handler)), everyone(), "{handler}");
     }
 }
@@ -287,13 +334,13 @@ fn hidden_hash_order_that_cannot_be_sorted_fails_before_any_effect() {
 }
 
 #[test]
-fn waiting_flow_of_an_earlier_build_keeps_the_order_of_its_unseeded_map() {
-    let input = json(wages());
-    let expected = unseeded_people(&serde_json::from_slice(&input).unwrap());
-    assert_ne!(expected, everyone());
-
-    let mut world = World::new::<Payroll>("unseeded_before", input);
-    assert!(matches!(world.run(), Ended::Failed(..)));
-    world.deploy::<Payroll>("unseeded");
-    assert_eq!(paid(world), expected);
+fn sum_and_product_of_floats_follow_the_order_of_keys() {
+    let values = || prices().map(|(_, price)| price);
+    let expected = serde_json::to_string(&(values().sum::<f64>(), values().product::<f64>())).unwrap();
+    for _ in 0..10 {
+        let mut world = World::new::<Payroll>("totals", bytes::Bytes::new());
+        world.level = SORTING_LEVEL;
+        assert_eq!(world.run(), Ended::Done);
+        assert_eq!(world.outcome, Some(Ok(expected.clone())));
+    }
 }

@@ -14,7 +14,7 @@ use quote::ToTokens as _;
 use syn::visit_mut::{self, VisitMut};
 use syn::{Block, Expr, ExprCall, ExprForLoop, ExprMethodCall, Ident, ImplItemFn, Item, Local, Macro, Pat, Stmt};
 
-use self::syntax::{ITEMWISE_ADAPTERS, ORDER_FREE_SINKS, has_effects, is_source, may_iterate, mentions};
+use self::syntax::{ITEMWISE_ADAPTERS, has_effects, may_iterate, mentions};
 
 /// Rewrites a helper, unless it takes the context of a turn.
 pub(crate) fn rewrite_helper(method: &mut ImplItemFn) {
@@ -38,7 +38,7 @@ enum Usage {
     Receiver,
     /// A `for` loop, which sorts everything but the values of a map itself.
     Loop,
-    /// Its items are only counted, added or tested.
+    /// Its items are only counted, tested or added as integers.
     OrderFree,
     /// An operator or a statement, which needs no iterator.
     Operand,
@@ -77,6 +77,9 @@ impl Rewriter {
             _ => visit_mut::visit_expr_mut(self, expression),
         }
 
+        if syntax::is_flattening(expression) && !matches!(usage, Usage::OrderFree | Usage::Operand) {
+            return wrappers::tables(expression);
+        }
         let Some(source) = syntax::source_name(expression) else { return };
         let hides_keys = source.ends_with("values") || source == "values_mut";
         if matches!(usage, Usage::Value | Usage::Receiver) || usage == Usage::Loop && hides_keys {
@@ -91,20 +94,15 @@ impl Rewriter {
         let name = call.method.to_string();
         let name = name.as_str();
         let ignores_order =
-            ORDER_FREE_SINKS.contains(&name) || usage == Usage::OrderFree && ITEMWISE_ADAPTERS.contains(&name);
+            syntax::is_order_free_sink(call) || usage == Usage::OrderFree && ITEMWISE_ADAPTERS.contains(&name);
         let is_order_free = ignores_order && !has_effects(&call.args);
-        let flattens_source = name == "flatten" && call.args.is_empty() && is_source(&call.receiver);
 
         self.expression(&mut call.receiver, if is_order_free { Usage::OrderFree } else { Usage::Receiver });
-        if flattens_source && !is_order_free {
-            wrappers::items(&mut call.receiver);
-        }
         let has_one_argument = call.args.len() == 1;
         for argument in &mut call.args {
-            match (name, argument) {
-                ("chain" | "extend" | "zip", argument) if has_one_argument => self.collection(argument),
-                ("flat_map", Expr::Closure(closure)) if !is_order_free => self.collection(&mut closure.body),
-                (_, argument) => self.visit_expr_mut(argument),
+            match name {
+                "chain" | "extend" | "zip" if has_one_argument => self.collection(argument),
+                _ => self.visit_expr_mut(argument),
             }
         }
     }
@@ -204,6 +202,9 @@ mod tests {
             (quote!(list.drain(..).collect::<Vec<_>>()), false),
             (quote!(stringify!(wages.keys())), false),
             (quote!(wages.keys().map(|name| cx.object::<Payee>(name).greet().send()).count()), true),
+            (quote!(teams.values().flatten().count()), false),
+            (quote!(prices.values().sum::<f64>()), true),
+            (quote!(prices.values().product()), true),
             (quote!(wages.values().take(2).sum::<u64>()), true),
             (quote!(wages.iter().max_by_key(|wage| wage.1)), true),
         ] {

@@ -12,6 +12,10 @@ const ADAPTER_MODULE: &str = "core::iter::adapters::";
 /// The adapters whose items do not depend on their position.
 const ITEMWISE_ADAPTERS: &[&str] = &["Cloned", "Copied", "Filter", "FilterMap", "Fuse", "Inspect", "Map"];
 
+/// The modules of the iterators whose first type argument is the type of their items, apart from a reference.
+const SEQUENCE_MODULES: &[&str] =
+    &["alloc::vec::into_iter::", "core::array::iter::", "core::option::", "core::slice::iter::"];
+
 /// The origin of the order of an iterator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ItemOrder {
@@ -38,11 +42,17 @@ impl ItemOrder {
         if path.starts_with(HASH_MODULE) {
             return if type_ident == "ExtractIf" { Self::Unrepeatable } else { Self::Shuffled };
         }
+        if path.ends_with("::hash_order::flattened::SortedTables") {
+            // Each table is sorted, so only the order of the tables matters.
+            let tables = first_type_argument(name).and_then(first_type_argument);
+            return Self::unrepeatable_if(tables.is_some_and(|tables| Self::of(tables) != Self::Fixed));
+        }
         if !path.starts_with(ADAPTER_MODULE) && path != "alloc::boxed::Box" {
             return Self::Fixed;
         }
         let mut sources = type_arguments(arguments).into_iter().map(Self::of);
         match type_ident {
+            "Flatten" if first_type_argument(name).is_some_and(yields_tables) => Self::Unrepeatable,
             "Chain" | "FlatMap" | "Zip" => Self::unrepeatable_if(sources.take(2).any(|order| order != Self::Fixed)),
             _ if type_ident == "Box" || ITEMWISE_ADAPTERS.contains(&type_ident) => {
                 sources.next().unwrap_or(Self::Fixed)
@@ -54,6 +64,17 @@ impl ItemOrder {
     fn unrepeatable_if(is_hashed: bool) -> Self {
         if is_hashed { Self::Unrepeatable } else { Self::Fixed }
     }
+}
+
+/// Returns whether the name of an iterator shows that its items are hash tables, or their iterators.
+fn yields_tables(name: &str) -> bool {
+    let is_sequence = SEQUENCE_MODULES.iter().any(|module| name.starts_with(module));
+    is_sequence && first_type_argument(name).is_some_and(|item| ItemOrder::of(item) != ItemOrder::Fixed)
+}
+
+fn first_type_argument(name: &str) -> Option<&str> {
+    let (_, arguments) = name.split_once('<')?;
+    type_arguments(arguments).first().copied()
 }
 
 /// Splits the text after the `<` of a type's name, and omits lifetimes.
@@ -131,6 +152,7 @@ mod tests {
         assert_eq!(order(map.keys().enumerate().map(|(place, _)| place + 1)), Unrepeatable);
         assert_eq!(order(map.keys().by_ref()), Unrepeatable);
         assert_eq!(order((0..3).zip(&map)), Unrepeatable);
+        assert_eq!(order(sets.iter().flatten()), Unrepeatable);
         assert_eq!(order(sets.iter().flat_map(|set| set.iter().copied())), Unrepeatable);
     }
 
@@ -139,6 +161,7 @@ mod tests {
         let sets = vec![HashSet::<u8>::new()];
         assert_eq!(order(sets.iter().enumerate()), Fixed);
         assert_eq!(order(std::iter::once(sets[0].iter()).map(Iterator::count)), Fixed);
+        assert_eq!(order([Some(&sets[0])].iter().flatten()), Fixed);
         assert_eq!(order((0..3).zip(sets)), Fixed);
     }
 }

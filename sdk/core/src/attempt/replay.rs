@@ -226,7 +226,7 @@ impl Replay {
             permits: StepPermits::default(),
             #[cfg(feature = "sqlx")]
             postgres: postgres::PostgresSteps::new(&start.journal),
-            gates: Gates::default(),
+            gates: Gates::new(input.random_secret != 0),
             repetition,
             observation: Observation::current(),
             failure: None,

@@ -4,6 +4,7 @@
 //! [`each`] wraps the head of a `for` loop, whose type may be inferred only later. A [`Probe`] wraps the other
 //! expressions, which keep their type unless they iterate over a hash table.
 
+mod flattened;
 mod keys;
 mod sources;
 
@@ -46,6 +47,13 @@ impl<T> Iterator for Sorted<T> {
 impl<T> ExactSizeIterator for Sorted<T> {}
 
 impl<T> FusedIterator for Sorted<T> {}
+
+/// An empty iterator, like the replaced one.
+impl<T> Default for Sorted<T> {
+    fn default() -> Self {
+        Self(vec::IntoIter::default())
+    }
+}
 
 /// Prints a list, like the replaced iterator.
 impl<T: Debug> Debug for Sorted<T> {
@@ -123,7 +131,7 @@ pub fn after<T>((): (), value: T) -> T {
 
 /// Selects the code for an expression of type `S`, where the surrounding code expects `R`.
 ///
-/// Its methods apply only to hash tables, and only if `R` may be [`Sorted`]. Otherwise method resolution continues with
+/// Its methods apply only to hash tables, and only if `R` may be their sorted form. Otherwise method resolution continues with
 /// [`Unchanged`].
 pub struct Probe<S: ?Sized, R> {
     source: PhantomData<fn(&S)>,
@@ -217,6 +225,12 @@ impl<R> Unchanged<R> {
     /// Returns `source`.
     #[inline]
     pub fn receiver<C>(&self, source: R, _choice: C) -> R {
+        source
+    }
+
+    /// Like [`Unchanged::iterator`].
+    #[inline]
+    pub fn tables<S, C>(&self, source: S, _choice: C) -> S {
         source
     }
 

@@ -6,7 +6,9 @@ use std::hash::Hash;
 
 use abide::prelude::*;
 use bytes::Bytes;
+use futures_util::{FutureExt as _, StreamExt as _, future, stream};
 
+use super::SORTING_LEVEL;
 use crate::machine::{Ended, World};
 
 /// Has the method names of a map, with other meanings.
@@ -27,6 +29,10 @@ impl Query {
 
     fn into_keys<T: From<usize>>(self) -> T {
         self.words.len().into()
+    }
+
+    fn flatten(&self) -> &[u8] {
+        &self.words
     }
 
     fn drain(&mut self) -> &Vec<u8> {
@@ -168,6 +174,34 @@ impl Shop {
         Ok(())
     }
 
+    async fn flattening(&mut self, _cx: &mut Flow) {
+        let query = Query::default();
+        assert_eq!(query.flatten(), query.flatten());
+        let nested = RefCell::new(Some(Some(1)));
+        let borrowed = nested.borrow();
+        assert_eq!(borrowed.flatten(), borrowed.flatten());
+        assert_eq!(Ok::<_, ()>(Ok(1)).flatten(), Ok(1));
+        assert_eq!(future::ready(future::ready(1)).flatten().now_or_never(), Some(1));
+        assert_eq!(stream::iter([stream::iter([1, 2])]).flatten().count().now_or_never(), Some(2));
+        assert_eq!([[1, 2], [3, 4]].iter().flatten().next_back(), Some(&4));
+
+        let tiers = [HashSet::from([9, 8, 7]), HashSet::new(), HashSet::from([3, 2, 1])];
+        assert!(tiers.iter().cycle().flatten().take(7).eq(&[7, 8, 9, 1, 2, 3, 7]));
+        let mut remaining = tiers.iter();
+        let borrowed = &mut remaining;
+        assert_eq!(borrowed.flatten().min_by_key(|item| **item), Some(&1));
+        assert_eq!(borrowed.len(), 0);
+    }
+
+    async fn defaults(&mut self, _cx: &mut Flow) {
+        let shelves = HashMap::from([("top", prices())]);
+        let items = shelves.get("bottom").map(|shelf| shelf.keys()).unwrap_or_default();
+        assert_eq!(items.len(), 0);
+        let sets = [HashSet::from([1])];
+        let items = sets.get(2..).map(|rest| rest.iter().flatten()).unwrap_or_default();
+        assert_eq!(items.count(), 0);
+    }
+
     async fn assertion(&mut self, _cx: &mut Flow) {
         assert!(self.stock.keys().eq(&[1]));
     }
@@ -175,8 +209,11 @@ impl Shop {
 
 #[test]
 fn healthy_iteration_in_a_flow_compiles_and_keeps_its_result() {
-    for handler in ["inference", "own_methods", "iterator_types", "borrows", "keys_and_values"] {
+    for handler in
+        ["inference", "own_methods", "iterator_types", "borrows", "keys_and_values", "flattening", "defaults"]
+    {
         let mut world = World::new::<Shop>(handler, Bytes::new());
+        world.level = SORTING_LEVEL;
         assert_eq!(world.run(), Ended::Done, "{handler}");
         assert!(world.outcome.unwrap().is_ok(), "{handler}");
     }

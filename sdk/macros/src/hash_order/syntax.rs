@@ -2,7 +2,7 @@
 
 use proc_macro2::{TokenStream, TokenTree};
 use quote::ToTokens;
-use syn::{Expr, ExprCall, Ident, UnOp};
+use syn::{Expr, ExprCall, ExprMethodCall, Ident, UnOp};
 
 /// The methods of hash tables that return an iterator, and take no argument.
 const SOURCES: &[&str] =
@@ -13,10 +13,13 @@ const SET_OPERATIONS: &[&str] = &["difference", "intersection", "symmetric_diffe
 
 /// The other words that the rewrite acts on.
 const CONSUMERS: &[&str] =
-    &["chain", "extend", "flat_map", "for", "from_iter", "join_all", "select_all", "try_join_all", "zip"];
+    &["chain", "extend", "flat_map", "flatten", "for", "from_iter", "join_all", "select_all", "try_join_all", "zip"];
 
 /// The methods whose result is the same for every order of the items.
-pub(super) const ORDER_FREE_SINKS: &[&str] = &["all", "any", "count", "len", "product", "sum"];
+const ORDER_FREE_SINKS: &[&str] = &["all", "any", "count", "len"];
+
+/// The types whose sums and products are not rounded.
+const INTEGERS: &[&str] = &["i8", "i16", "i32", "i64", "i128", "isize", "u8", "u16", "u32", "u64", "u128", "usize"];
 
 /// The adapters whose items do not depend on their position.
 pub(super) const ITEMWISE_ADAPTERS: &[&str] =
@@ -77,12 +80,24 @@ pub(super) fn source_name(expression: &Expr) -> Option<String> {
     names.contains(&name.as_str()).then_some(name)
 }
 
-/// Returns whether `expression` is a source, or copies the items of one.
-pub(super) fn is_source(expression: &Expr) -> bool {
-    match expression {
-        Expr::MethodCall(call) if call.method == "cloned" || call.method == "copied" => is_source(&call.receiver),
-        other => source_name(other).is_some(),
+/// Returns whether `expression` calls `flatten` or `flat_map`, whose items may come from hash tables.
+pub(super) fn is_flattening(expression: &Expr) -> bool {
+    let Expr::MethodCall(call) = expression else { return false };
+    let has_name = match call.args.len() {
+        0 => call.method == "flatten",
+        1 => call.method == "flat_map",
+        _ => false,
+    };
+    has_name && call.attrs.is_empty()
+}
+
+/// Returns whether the result of `call` is the same for every order of the items.
+pub(super) fn is_order_free_sink(call: &ExprMethodCall) -> bool {
+    if call.method == "sum" || call.method == "product" {
+        let result = call.turbofish.as_ref().map(|turbofish| turbofish.args.to_token_stream().to_string());
+        return result.is_some_and(|result| INTEGERS.contains(&result.as_str()));
     }
+    ORDER_FREE_SINKS.iter().any(|sink| call.method == sink)
 }
 
 /// Returns whether `expression` is a range, an array or a `vec!`.
@@ -100,7 +115,7 @@ pub(super) fn is_literal_sequence(expression: &Expr) -> bool {
 pub(super) fn may_be_table(expression: &Expr) -> bool {
     match expression {
         Expr::MethodCall(call) => {
-            !is_source(expression) && !ITEMWISE_ADAPTERS.iter().any(|adapter| call.method == adapter)
+            source_name(expression).is_none() && !ITEMWISE_ADAPTERS.iter().any(|adapter| call.method == adapter)
         }
         Expr::Reference(inner) => may_be_table(&inner.expr),
         Expr::Paren(inner) => may_be_table(&inner.expr),

@@ -74,6 +74,11 @@ pub(super) fn collection(expression: &mut Expr) {
     with_expected_type(expression, "collection");
 }
 
+/// Wraps the result of `flatten` or `flat_map`.
+pub(super) fn tables(expression: &mut Expr) {
+    with_expected_type(expression, "tables");
+}
+
 /// The dead branch shows the probe which type the surrounding code expects, so that an annotation still holds.
 fn with_expected_type(expression: &mut Expr, method: &str) {
     let parts = Parts::of(expression);
@@ -83,15 +88,6 @@ fn with_expected_type(expression: &mut Expr, method: &str) {
         let __abide_probe = #support::probe(&__abide_source);
         if false { __abide_probe.expected() } else { __abide_probe.#method(__abide_source, #choice) }
     }));
-}
-
-/// Wraps each item of an iterator, before `flatten` iterates over it.
-pub(super) fn items(expression: &mut Expr) {
-    let Parts { code, span, .. } = Parts::of(expression);
-    let name = quote_spanned!(span=> __abide_item);
-    let mut item = Expr::Verbatim(name.clone());
-    collection(&mut item);
-    *expression = Expr::Verbatim(quote_spanned!(span=> #code.map(|#name| #item)));
 }
 
 /// Makes the call of `method`, such as `values`, record the order of its map's keys first.

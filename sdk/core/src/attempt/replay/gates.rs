@@ -29,17 +29,26 @@ pub(super) struct Gates {
     values: BTreeMap<String, Vec<Bytes>>,
     /// The gates that the code has evaluated, and whether they are open.
     evaluated: BTreeMap<String, bool>,
+    /// Whether the flow sorts hash tables from its start, and so needs no [`HASH_ORDER_GATE`].
+    always_sorts: bool,
+    /// Whether the latest iteration over a hash table outside of a step was sorted.
+    has_sorted: Option<bool>,
 }
 
 /// Ranges of maps after this entry have the order of their key type. Earlier builds read them in stored order.
 const KEY_ORDER_GATE: &str = "$abide.key order";
 /// In a flow with this gate, bounds that ascend only in stored order select entries. Level 13 returned none.
 const STORED_BOUNDS_GATE: &str = "$abide.stored bounds";
-/// A flow with this gate sorts its hash tables. One that iterated under an earlier build keeps their own order, which
-/// its replays repeat if the hasher has no seed.
+/// Iterations over hash tables after this entry are sorted. Earlier ones keep the table's own order, which a replay
+/// repeats if the hasher has no seed.
 const HASH_ORDER_GATE: &str = "$abide.hash order";
 
 impl Gates {
+    /// An Input with a random secret proves that every node sorted hash tables when the invocation began.
+    pub(super) fn new(has_random_secret: bool) -> Self {
+        Self { always_sorts: has_random_secret, ..Self::default() }
+    }
+
     /// Returns whether gate `name` is open. The first answer holds for the whole attempt, so a gate in a loop stays
     /// closed after the replay has ended.
     fn pass(&mut self, name: &str, journal: &JournalCursor, outgoing: &mut Outgoing) -> bool {
@@ -115,12 +124,29 @@ impl Replay {
         }
     }
 
-    /// See [`HASH_ORDER_GATE`]. A replay skips the code of a step, so that code does not decide.
+    /// Returns whether an iteration over a hash table is sorted. See [`HASH_ORDER_GATE`].
+    ///
+    /// The gate opens at the end of the journal, once no node of the previous release can take the flow over.
     pub(crate) fn sorts_hash_tables(&mut self) -> bool {
-        if self.is_in_step() {
-            return self.gates.evaluated.get(HASH_ORDER_GATE) != Some(&false);
+        if self.gates.always_sorts {
+            return true;
         }
-        self.pass_gate(HASH_ORDER_GATE)
+        let may_open = self.cancellations.may_journal;
+        if self.is_in_step() {
+            // A replay skips this code, so it opens no gate. Its `values()` must match the flow's latest `keys()`.
+            return self.gates.has_sorted.unwrap_or(may_open || self.has_gate(HASH_ORDER_GATE));
+        }
+
+        let sorts = if self.is_replaying() {
+            self.is_past_gate(HASH_ORDER_GATE)
+        } else {
+            if may_open {
+                self.open_gate_here(HASH_ORDER_GATE);
+            }
+            self.has_gate(HASH_ORDER_GATE)
+        };
+        self.gates.has_sorted = Some(sorts);
+        sorts
     }
 
     /// Returns the rest of the name of a recorded gate that starts with `prefix`.
@@ -174,7 +200,6 @@ impl Attempt {
         let result = self.rehearse();
         let mut gates = std::mem::take(&mut replay.borrow_mut().gates.evaluated);
         gates.remove(STORED_BOUNDS_GATE);
-        gates.remove(HASH_ORDER_GATE);
         RehearsalReport { result, gates }
     }
 }

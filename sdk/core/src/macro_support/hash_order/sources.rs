@@ -16,6 +16,12 @@ pub trait HashIterator: Iterator {
     fn key_function(&self) -> fn(&Self::Item) -> &Self::Key;
 }
 
+/// A [`HashIterator`] of `std`.
+pub trait StdIterator: HashIterator {
+    /// Like [`HashIterator::key_function`], where an adapter hides the iterator.
+    fn static_key_function() -> fn(&Self::Item) -> &Self::Key;
+}
+
 macro_rules! hash_iterators {
     (hides_keys: $hides:literal, $parameters:tt, $key:ty, $function:expr, $($iterator:ty),+) => {$(
         hash_iterators!(@one $hides, $parameters, $key, $function, $iterator);
@@ -27,6 +33,12 @@ macro_rules! hash_iterators {
             const HIDES_KEYS: bool = $hides;
 
             fn key_function(&self) -> fn(&Self::Item) -> &$key {
+                Self::static_key_function()
+            }
+        }
+
+        impl<$($parameters)*> StdIterator for $iterator {
+            fn static_key_function() -> fn(&Self::Item) -> &$key {
                 $function
             }
         }
