@@ -106,20 +106,12 @@ impl StateTracker {
             }
         };
         let mut next = writer.write(service, &self.stored, fields.clone());
-        let mut written = changed_fields(&self.stored, &next, None);
-        // A replay expects a write for each change, even if the normal form is stored already.
         for (field, json) in &self.seen_report.normal_forms {
             if self.seen.get(field) != fields.get(field) {
                 next.insert(writer.stored_name(field).to_owned(), json.clone());
-                written.insert(writer.stored_name(field).to_owned());
             }
         }
-        // The same holds if the flow replaces another spelling with that normal form.
-        for (field, json) in fields {
-            if self.stored.get(field) == Some(json) && self.seen.get(field).is_some_and(|seen| seen != json) {
-                written.insert(field.clone());
-            }
-        }
+        let mut written = changed_fields(&self.stored, &next, None);
         written.extend(initial.iter().flat_map(|initial| changed_fields(initial, &next, None)));
         let is_default = |field: &String| {
             let is_new = !self.stored.contains_key(field) && !self.recorded.contains(field);

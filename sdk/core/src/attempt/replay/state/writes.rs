@@ -106,19 +106,20 @@ impl ReplayedState<'_> {
             let is_copy = |field: &String| self.changed.contains(field) && self.reads_as_copy(field, &read, &copy);
             self.differences(&read).iter().all(|field| unstable.contains(field) || is_copy(field))
         };
+        // The stored JSON differs from the assigned one if it has unknown members, or is the normal form of an indexed value.
+        let is_merged = |field: &str| self.read_after(&[]).is_some_and(|read| self.reads_as_copy(field, &read, &copy));
         // Such a value looks unstable at later awaits, but only a further change replaces it.
         let is_later = |RecordedWrite { field, value, .. }: &RecordedWrite| {
-            // With unknown members, the stored JSON differs from the assigned one.
-            let is_merged = || self.read_after(&[]).is_some_and(|read| self.reads_as_copy(field, &read, &copy));
             let is_written_already = match unstable.contains(field) {
-                true => is_stored(field) || is_merged(),
+                true => is_stored(field) || is_merged(field),
                 false => self.changed.contains(field) && is_stored(field),
             };
             is_written_already && !self.has(field, value.as_ref())
         };
         let longest = writes.iter().position(is_later).unwrap_or(writes.len());
         let shortest = if covers { literal + 1 } else { 1 };
-        (shortest..=longest).rev().find(is_match).or(covers.then_some(literal))
+        let is_covered = |field: &String| is_written(field) || is_stored(field) || is_merged(field);
+        (shortest..=longest).rev().find(is_match).or_else(|| self.changed.iter().all(is_covered).then_some(literal))
     }
 
     /// Returns whether `field` loads as another value, and `read` has that value. A flow keeps the one that it assigned.
