@@ -25,9 +25,17 @@ impl Basket {
         self.items[0]
     }
 
+    fn check(&self) {
+        assert!(!self.items.is_empty());
+    }
+
     fn into_total(self) -> u32 {
         self.items.iter().sum()
     }
+}
+
+fn inspect(basket: &Basket) {
+    basket.check();
 }
 
 async fn sleep(cx: &Flow) -> Result<(), Terminal> {
@@ -59,6 +67,21 @@ impl Pauses for Shop {
 }
 
 impl Shop {
+    fn check(&self) {
+        assert_eq!(self.pauses, 0);
+    }
+
+    #[abide::helper]
+    async fn request(&mut self, cx: &Flow, client: &mut Basket) -> Result<u32, Terminal> {
+        let checking = || async {
+            self.check();
+            client.check();
+            Ok(())
+        };
+        cx.run("check", checking).await?;
+        cx.run("request", move || ready(Ok(client.request()))).await
+    }
+
     #[abide::unchecked]
     #[abide::helper]
     async fn marked_above(&mut self, cx: &Flow) -> Result<bool, Terminal> {
@@ -97,6 +120,30 @@ impl Shop {
         Ok(first + cx.run("second", || async { Ok(client.request()) }).await?)
     }
 
+    async fn reads_through_references(&mut self, cx: &mut Flow) -> Result<u32, Terminal> {
+        let mut baskets = [Basket { items: vec![5], requests: 0 }];
+        for basket in &mut baskets {
+            let reading = || async {
+                inspect(basket);
+                basket.check();
+                #[cfg(any())]
+                basket.absent.check();
+                Ok(*basket.first())
+            };
+            let first = cx.run("read", reading).await?;
+            basket.items.push(first);
+        }
+        let indexing = || async {
+            baskets[0].check();
+            Ok(())
+        };
+        cx.run("index", indexing).await?;
+        let mut client = Basket { items: vec![10], requests: 0 };
+        let requested = self.request(cx, &mut client).await?;
+        sleep(cx).await?;
+        Ok(requested + baskets[0].items.iter().sum::<u32>())
+    }
+
     async fn times_a_step(&mut self, cx: &mut Flow) -> Result<u32, Terminal> {
         let start = Instant::now();
         let is_late = step(cx, async { SystemTime::now() > SystemTime::UNIX_EPOCH }).await?;
@@ -121,7 +168,7 @@ impl Shop {
 
 #[test]
 fn flow_that_resembles_a_mistake_survives_replays() {
-    for handler in ["reads_in_steps", "lends_a_client", "times_a_step", "allows_clocks"] {
+    for handler in ["reads_in_steps", "lends_a_client", "reads_through_references", "times_a_step", "allows_clocks"] {
         let mut world = World::new::<Shop>(handler, Bytes::new());
         world.suspend = true;
         assert_eq!(world.run(), Ended::Done, "{handler}");

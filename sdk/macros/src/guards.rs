@@ -61,7 +61,7 @@ fn check_method(source: &Source, own: &OwnMethods<'_>, method: &mut ImplItemFn, 
         // Turns do not replay. A helper without a context may be the code of a step.
         if calls::takes_flow(&method.sig) {
             errors.extend(foreign::check(&survey, source));
-            errors.extend(changes::check(&survey, &mut method.block));
+            errors.extend(changes::check(&survey, source, &mut method.block));
         }
     }
     // Stable Rust allows no attribute macros on statements.

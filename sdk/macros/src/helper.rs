@@ -80,8 +80,9 @@ pub(crate) fn advice(method: &ImplItemFn, reason: &Error) -> Error {
     };
     let message = format!(
         "if `{}` is a helper, {remedy}; its context makes it a handler, which clients can call\n\
-         if it is a handler: {reason}",
-        method.sig.ident
+         if it is a handler: {}",
+        method.sig.ident,
+        reason.to_string().trim_end_matches("; mark a method that is no handler with `#[abide::helper]`")
     );
     Error::new(reason.span(), message)
 }

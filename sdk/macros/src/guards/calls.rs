@@ -129,7 +129,7 @@ pub(super) fn check(survey: &Survey, own: &OwnMethods<'_>, caller: &Signature) -
             Fault::CannotCommit if position.bodies.iter().any(|&body| survey.values.is_step(body)) => return None,
             Fault::CannotCommit => format!(
                 "`{method}` cannot commit `self` while it waits, not even with `cx.save()`: mark it with \
-                 `#[abide::helper]`\n\
+                 `#[abide::helper]`, and let it take `cx: &Flow`\n\
                  to allow this call, mark the statement or the method with `#[abide::unchecked]`"
             ),
             Fault::IsPublic => format!(

@@ -70,14 +70,18 @@ impl Kind {
     /// Returns the fault and its remedy.
     fn explanation(self) -> (&'static str, &'static str) {
         match self {
-            Self::Clock => ("gives another time in each replay", "write `cx.now()`, or read the clock inside `cx.run`"),
+            Self::Clock => (
+                "gives another time in each replay",
+                "write `cx.now()` or `SystemTime::from(cx.now())`, or read the clock inside `cx.run`",
+            ),
             Self::Random => (
                 "gives other numbers in each replay",
                 "write `cx.random()` or seed a generator with it; generate a secret inside `cx.run`",
             ),
             Self::Id => (
                 "gives another id in each replay",
-                "build the id from `cx.random_u128()`, or generate it inside `cx.run`",
+                "build the id from `cx.random_u128()`, or generate it inside `cx.run`\n\
+                 for a UUID, write `uuid::Builder::from_random_bytes(cx.random_u128().to_le_bytes()).into_uuid()`",
             ),
             Self::Sleep => ("starts over in each replay", "write `cx.sleep(duration)` or `cx.sleep_until(time)`"),
             Self::Timeout => (

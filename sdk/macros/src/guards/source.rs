@@ -7,7 +7,7 @@ use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 
 use proc_macro2::{Delimiter, Group, Span, TokenStream, TokenTree};
-use syn::{ImplItemFn, ItemUse};
+use syn::{FnArg, ImplItemFn, ItemUse, Signature, Type};
 
 use super::imports::{Namespace, Scope, Scopes};
 
@@ -55,6 +55,18 @@ impl Source {
     /// Returns whether an import of the file may have the new name `name`. It does not scan the file.
     pub(super) fn may_be_alias(&self, name: &str) -> bool {
         self.aliases.iter().any(|alias| alias == name)
+    }
+
+    /// Returns whether the file has exactly one function `name`, and its parameter at `index` is a `&mut` reference.
+    pub(super) fn takes_mutable(&self, name: &str, index: usize) -> bool {
+        let start = format!("fn {name}(");
+        let mut starts = self.text.match_indices(&start);
+        let (Some((offset, _)), None) = (starts.next(), starts.next()) else { return false };
+        let head = self.text[offset..].split('{').next().unwrap_or_default();
+        let Ok(signature) = syn::parse_str::<Signature>(head) else { return false };
+        let Some(FnArg::Typed(parameter)) = signature.inputs.iter().nth(index) else { return false };
+        let is_mutable = matches!(&*parameter.ty, Type::Reference(reference) if reference.mutability.is_some());
+        is_mutable && signature.receiver().is_none()
     }
 
     pub(super) fn items(&self) -> &FileItems {

@@ -1,6 +1,7 @@
 //! Walks the body of a method, and records what the checks need.
 
 mod arguments;
+mod loans;
 mod macros;
 mod variables;
 
@@ -58,10 +59,26 @@ pub(super) enum ChangeKind {
     Unknown(*const ExprMethodCall),
 }
 
+/// The use that the code makes of the result of a call.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// `call();`
+    Dropped,
+    /// `call()?;`
+    Tried,
+    Awaited,
+    Used,
+}
+
 /// An expression that changes a variable, or may do so.
 pub(super) struct Change {
     pub(super) kind: ChangeKind,
     pub(super) place: Place,
+    /// Whether it concerns an element of `place`.
+    pub(super) is_indexed: bool,
+    pub(super) outcome: Outcome,
+    /// The function that gets the variable without `&mut`, and the index of that argument.
+    pub(super) callee: Option<(String, usize)>,
     pub(super) position: Position,
     /// The tokens that an error points at.
     pub(super) tokens: TokenStream,
@@ -217,10 +234,11 @@ impl Walker {
 
     fn arms(&mut self, choice: &ExprMatch) {
         self.destructured(&choice.expr);
+        let owner = self.lend(&choice.expr);
         let number = self.next_number();
         for (index, arm) in choice.arms.iter().enumerate() {
             self.in_branch(Branch { choice: number, arm: index }, |walker| {
-                walker.declare(&arm.pat, None);
+                walker.declare_borrowers(&arm.pat, owner.as_ref());
                 walker.excusing(arm.attrs.iter().any(is_unchecked), |walker| {
                     if let Some((_, guard)) = &arm.guard {
                         walker.walk(guard, Target::CODE);
@@ -254,6 +272,20 @@ impl Visit<'_> for Walker {
         });
     }
 
+    fn visit_stmt(&mut self, statement: &Stmt) {
+        match statement {
+            Stmt::Expr(Expr::Call(call), Some(_)) => self.dropped_call(call),
+            Stmt::Expr(Expr::MethodCall(call), Some(_)) => self.method_call(call, Outcome::Dropped),
+            Stmt::Expr(Expr::Try(tried), Some(_)) => {
+                self.with_target(self.target.with(Some(Trigger::Drain)), |walker| match &*tried.expr {
+                    Expr::MethodCall(call) => walker.method_call(call, Outcome::Tried),
+                    other => walker.visit_expr(other),
+                });
+            }
+            _ => visit::visit_stmt(self, statement),
+        }
+    }
+
     fn visit_local(&mut self, local: &syn::Local) {
         self.bind(local);
     }
@@ -283,9 +315,9 @@ impl Visit<'_> for Walker {
         match expression {
             Expr::Path(path) => self.mention(path.path.clone(), Usage::Value(Lazy::Closure)),
             Expr::Call(call) => self.call(call),
-            Expr::MethodCall(call) => self.method_call(call, false),
+            Expr::MethodCall(call) => self.method_call(call, Outcome::Used),
             Expr::Await(awaited) => self.with_target(Target::CODE, |walker| match &*awaited.base {
-                Expr::MethodCall(call) => walker.method_call(call, true),
+                Expr::MethodCall(call) => walker.method_call(call, Outcome::Awaited),
                 other => walker.visit_expr(other),
             }),
             Expr::Try(tried) => self.walk(&tried.expr, self.target.with(Some(Trigger::Drain))),
@@ -298,19 +330,21 @@ impl Visit<'_> for Walker {
             Expr::Assign(assignment) => self.assign(&assignment.left, &assignment.right),
             Expr::Binary(binary) if is_assignment(binary.op) => self.assign(&binary.left, &binary.right),
             Expr::Reference(reference) if reference.mutability.is_some() => {
-                self.change(&reference.expr, ChangeKind::Borrow);
+                self.change(&reference.expr, ChangeKind::Borrow, Outcome::Used);
                 self.visit_expr(&reference.expr);
             }
             Expr::If(choice) => self.choice(choice),
             Expr::Match(choice) => self.arms(choice),
             Expr::Let(condition) => {
                 self.destructured(&condition.expr);
-                self.declare(&condition.pat, None);
+                let owner = self.lend(&condition.expr);
+                self.declare_borrowers(&condition.pat, owner.as_ref());
             }
             Expr::ForLoop(repeated) => {
                 self.destructured(&repeated.expr);
+                let owner = self.lend(&repeated.expr);
                 self.in_loop(|walker| {
-                    walker.declare(&repeated.pat, None);
+                    walker.declare_borrowers(&repeated.pat, owner.as_ref());
                     walker.visit_block(&repeated.body);
                 });
             }
@@ -340,14 +374,18 @@ fn is_assignment(operator: BinOp) -> bool {
     )
 }
 
-/// Reads tokens, because `syn` attaches the attributes of a statement to its leftmost expression.
 fn begins_unchecked(statement: &Stmt) -> bool {
+    attributes_of(statement).iter().any(is_unchecked)
+}
+
+/// Reads tokens, because `syn` attaches the attributes of a statement to its leftmost expression.
+pub(super) fn attributes_of(statement: &Stmt) -> Vec<Attribute> {
     let leading = |input: ParseStream<'_>| {
         let attributes = Attribute::parse_outer(input)?;
         input.parse::<TokenStream>()?;
         Ok(attributes)
     };
-    leading.parse2(statement.to_token_stream()).is_ok_and(|attributes| attributes.iter().any(is_unchecked))
+    leading.parse2(statement.to_token_stream()).unwrap_or_default()
 }
 
 fn is_listed(name: &Ident, names: &[&str]) -> bool {

@@ -105,6 +105,8 @@ pub(super) enum Role {
 pub(super) struct Variable {
     pub(super) name: String,
     pub(super) role: Role,
+    /// The value that the variable borrows mutably, as a whole or in part. It has no owner itself.
+    pub(super) owner: Option<Place>,
     pub(super) pattern: usize,
     pub(super) position: Position,
 }
@@ -125,6 +127,8 @@ impl Place {
 
 pub(super) struct Read {
     pub(super) place: Place,
+    /// Whether it only makes the place the [`Variable::owner`] of other variables.
+    pub(super) is_loan: bool,
     pub(super) position: Position,
     pub(super) target: Target,
 }

@@ -3,7 +3,7 @@
 use proc_macro2::Ident;
 use syn::{Expr, ExprCall, ExprMethodCall, Path};
 
-use super::{ChangeKind, OwnCall, Usage, Walker, is_listed};
+use super::{ChangeKind, Outcome, OwnCall, Usage, Walker, is_listed};
 use crate::guards::values::{Lazy, Role, Sink, Target, Trigger};
 
 /// The methods of `Flow` that run their last argument as a step, each with its number of arguments.
@@ -101,7 +101,34 @@ impl Walker {
         }
     }
 
-    pub(super) fn method_call(&mut self, call: &ExprMethodCall, is_awaited: bool) {
+    /// Visits `function(arguments);`, which runs only for its effect. That may be a change of an argument.
+    pub(super) fn dropped_call(&mut self, call: &ExprCall) {
+        let first = self.survey.changes.len();
+        self.call(call);
+        let function = match &*call.func {
+            Expr::Path(function) if self.place(&call.func).is_none() => function.path.get_ident(),
+            _ => None,
+        };
+        for (index, argument) in call.args.iter().enumerate() {
+            if let Expr::Reference(reference) = argument {
+                let Some(place) = self.changed_place(&reference.expr) else { continue };
+                let depth = self.position.bodies.len();
+                for change in &mut self.survey.changes[first..] {
+                    let is_here = change.position.bodies.len() == depth && change.place.overlaps(&place);
+                    if change.kind == ChangeKind::Borrow && is_here {
+                        change.outcome = Outcome::Dropped;
+                    }
+                }
+            } else if let (Some(function), Some(_)) = (function, self.place(argument)) {
+                self.change(argument, ChangeKind::Borrow, Outcome::Dropped);
+                if let Some(change) = self.survey.changes.last_mut() {
+                    change.callee = Some((function.to_string(), index));
+                }
+            }
+        }
+    }
+
+    pub(super) fn method_call(&mut self, call: &ExprMethodCall, outcome: Outcome) {
         let ExprMethodCall { receiver, method, args, .. } = call;
         let has_context = args.iter().any(|argument| self.is_context(argument));
         if has_context && self.role_of(receiver) == Some(Role::Object) {
@@ -110,7 +137,7 @@ impl Walker {
         if let Some(path) = self.chained_path(call) {
             self.mention(path, Usage::Call { has_arguments: !args.is_empty() });
         }
-        self.receiver(call, has_context, is_awaited);
+        self.receiver(call, has_context, outcome);
 
         let is_on_context = self.is_context(receiver);
         for (index, argument) in args.iter().enumerate() {
@@ -137,18 +164,24 @@ impl Walker {
         }
     }
 
-    fn receiver(&mut self, call: &ExprMethodCall, has_context: bool, is_awaited: bool) {
+    fn receiver(&mut self, call: &ExprMethodCall, has_context: bool, outcome: Outcome) {
         let ExprMethodCall { receiver, method, .. } = call;
+        // An awaited `insert` belongs to a client.
+        let is_mutator = outcome != Outcome::Awaited && (is_listed(method, INSERTIONS) || is_listed(method, MUTATORS));
         if self.role_of(receiver) == Some(Role::Cell) && is_listed(method, CELL_MUTATORS) {
-            self.change(receiver, ChangeKind::Interior);
-        } else if !is_awaited && (is_listed(method, INSERTIONS) || is_listed(method, MUTATORS)) {
-            // An awaited `insert` belongs to a client.
-            self.change(receiver, ChangeKind::Mutator);
+            self.change(receiver, ChangeKind::Interior, outcome);
+        } else if is_mutator {
+            if self.is_field_of_object(receiver) && !self.is_in_macro {
+                // The field may be a provided queue, whose `push` takes `&self`.
+                self.change(receiver, ChangeKind::Unknown(call), Outcome::Dropped);
+            } else {
+                self.change(receiver, ChangeKind::Mutator, outcome);
+            }
             if is_listed(method, INSERTIONS) && self.place(receiver).is_some() {
                 return;
             }
-        } else if !self.is_in_macro && self.place(receiver).is_some() {
-            self.change(receiver, ChangeKind::Unknown(call));
+        } else if !self.is_in_macro {
+            self.change(receiver, ChangeKind::Unknown(call), outcome);
         }
 
         let target = if has_context {
@@ -191,6 +224,11 @@ impl Walker {
             path.segments.push(call.method.clone().into());
             path
         })
+    }
+
+    fn is_field_of_object(&self, expression: &Expr) -> bool {
+        let field = self.changed_place(expression).filter(|place| !place.fields.is_empty());
+        field.is_some_and(|place| self.survey.values.variables[place.variable].role == Role::Object)
     }
 
     fn is_context(&self, expression: &Expr) -> bool {

@@ -6,7 +6,7 @@ use syn::parse::{ParseStream, Parser as _};
 use syn::visit::Visit as _;
 use syn::{Block, Expr, ExprLit, Lit, Macro, Stmt};
 
-use super::{Usage, Walker, is_listed};
+use super::{ChangeKind, Outcome, Usage, Walker, is_listed};
 use crate::guards::imports::Namespace;
 use crate::guards::values::{Lazy, Role, Sink, Target};
 
@@ -43,6 +43,10 @@ impl Walker {
         let is_biased = matches!(first, Some(TokenTree::Ident(word)) if word == "biased");
         self.mention(called.path.clone(), Usage::Macro { is_biased });
 
+        if is_one_of(called, &["write", "writeln"]) {
+            self.written(called);
+        }
+
         let was_in_macro = std::mem::replace(&mut self.is_in_macro, true);
         let visit = |walker: &mut Self| walker.macro_input(called.tokens.clone());
         if is_one_of(called, LOGS) || is_one_of(called, PRINTS) && !self.is_in_written_step() {
@@ -58,6 +62,18 @@ impl Walker {
         self.is_in_macro = was_in_macro;
         if is_one_of(called, EXITS) {
             self.exit();
+        }
+    }
+
+    /// Records that `write!` borrows its first argument mutably.
+    fn written(&mut self, called: &Macro) {
+        let first = |input: ParseStream<'_>| {
+            let destination: Expr = input.parse()?;
+            input.parse::<TokenStream>()?;
+            Ok(destination)
+        };
+        if let Ok(destination) = called.parse_body_with(first) {
+            self.change(&destination, ChangeKind::Borrow, Outcome::Used);
         }
     }
 

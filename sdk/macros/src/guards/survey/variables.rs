@@ -4,7 +4,7 @@ use quote::ToTokens as _;
 use syn::visit::{self, Visit};
 use syn::{Expr, FnArg, Local, Pat, PatIdent, Signature, Type, UnOp};
 
-use super::{Change, ChangeKind, Walker};
+use super::{Change, ChangeKind, Outcome, Walker};
 use crate::guards::values::{Branch, Place, Read, Role, Sink, Target, Variable};
 use crate::signature;
 
@@ -42,22 +42,25 @@ impl Walker {
     fn add_variable(&mut self, name: String, role: Role, pattern: usize) {
         let position = self.here();
         self.visible.push(self.survey.values.variables.len());
-        self.survey.values.variables.push(Variable { name, role, pattern, position });
+        self.survey.values.variables.push(Variable { name, role, owner: None, pattern, position });
     }
 
     pub(super) fn bind(&mut self, local: &Local) {
         let number = self.next_number();
-        let mut role = None;
+        let (mut role, mut owner) = (None, None);
         if let Some(init) = &local.init {
             let is_dropped = matches!(local.pat, Pat::Wild(_));
             self.walk(&init.expr, Target::to(if is_dropped { Sink::Code } else { Sink::Pattern(number) }));
+            owner = self.lend(&init.expr);
             if let Some((_, otherwise)) = &init.diverge {
                 let branch = Branch { choice: number, arm: 0 };
                 self.in_branch(branch, |walker| walker.visit_expr(otherwise));
             }
             role = self.role_by_value(&init.expr).filter(|_| matches!(local.pat, Pat::Ident(_) | Pat::Type(_)));
         }
+        let first = self.survey.values.variables.len();
         self.declare_as(&local.pat, role, number);
+        self.set_owner(first, owner.as_ref());
     }
 
     fn role_by_value(&self, value: &Expr) -> Option<Role> {
@@ -105,7 +108,7 @@ impl Walker {
     }
 
     /// Like [`Self::place`], but an element stands for its whole collection.
-    fn changed_place(&self, expression: &Expr) -> Option<Place> {
+    pub(super) fn changed_place(&self, expression: &Expr) -> Option<Place> {
         self.place(expression).or_else(|| match expression {
             Expr::Index(element) => self.changed_place(&element.expr),
             Expr::Field(field) => self.changed_place(&field.base),
@@ -115,13 +118,15 @@ impl Walker {
 
     pub(super) fn read(&mut self, place: Place) {
         let position = self.here();
-        self.survey.values.reads.push(Read { place, position, target: self.target });
+        self.survey.values.reads.push(Read { place, is_loan: false, position, target: self.target });
     }
 
-    pub(super) fn change(&mut self, changed: &Expr, kind: ChangeKind) {
+    pub(super) fn change(&mut self, changed: &Expr, kind: ChangeKind, outcome: Outcome) {
         if let Some(place) = self.changed_place(changed) {
             let position = self.here();
-            self.survey.changes.push(Change { kind, place, position, tokens: changed.to_token_stream() });
+            let is_indexed = self.place(changed).is_none();
+            let tokens = changed.to_token_stream();
+            self.survey.changes.push(Change { kind, place, is_indexed, outcome, callee: None, position, tokens });
         }
     }
 
@@ -143,7 +148,7 @@ impl Walker {
         if self.place(left).is_none() {
             self.walk(left, Target::CODE);
         }
-        self.change(left, ChangeKind::Assignment);
+        self.change(left, ChangeKind::Assignment, Outcome::Dropped);
     }
 }
 

@@ -75,3 +75,86 @@ fn unknown_method_gets_a_shared_reference_only_if_the_flow_reads_the_variable_la
         assert_eq!(block.contains("change_of_basket_so_return_it_from_the_step = & basket"), is_shared, "{body}");
     }
 }
+
+/// Returns whether the checks refuse `method`, and whether they leave a call in it for the compiler to judge.
+fn verdict(method: &str) -> (bool, bool) {
+    let file = "fn mark(order: &mut Order) {} fn show(order: &Order) {} BLOCK";
+    let (errors, block) = check_in_file(file, method);
+    (!errors.is_empty(), block.contains("so_return_it_from_the_step"))
+}
+
+const REFUSED: (bool, bool) = (true, false);
+const SHARED: (bool, bool) = (false, true);
+const UNTOUCHED: (bool, bool) = (false, false);
+
+fn step(code: &str) -> String {
+    format!("cx.run(NAME, || async {{ {code} Ok(()) }}).await?;")
+}
+
+#[test]
+fn change_through_a_binding_counts_only_if_the_owner_is_read_later() {
+    let bindings = [
+        "for o in &mut all { STEP }",
+        "for (i, o) in all.iter_mut().enumerate() { STEP show(i); }",
+        "for o in all.values_mut() { STEP }",
+        "if let Some(o) = all.get_mut(0) { STEP }",
+        "match all.last_mut() { Some(o) => { STEP } None => {} }",
+        "let o = all.get_mut(0).ok_or(MISSING)?; STEP",
+        "let o = &mut all[0]; STEP",
+    ];
+    for (code, expected) in [
+        ("o.receipts.push(1);", REFUSED),
+        ("mark(o);", REFUSED),
+        ("fill(&mut o.receipts);", REFUSED),
+        ("o.mark_paid();", SHARED),
+        ("show(o);", UNTOUCHED),
+        ("drop(o);", UNTOUCHED),
+        ("o.send()?;", UNTOUCHED),
+        ("o.begin(); o.send().await?;", UNTOUCHED),
+        ("query(o).await?;", UNTOUCHED),
+    ] {
+        for binding in bindings {
+            let body = format!("let mut all = new(); {}", binding.replace("STEP", &step(code)));
+            assert_eq!(verdict(&flow(&format!("{body} Ok(all)"))), expected, "{body}");
+            assert_eq!(verdict(&flow(&body)), UNTOUCHED, "{body}");
+        }
+    }
+}
+
+#[test]
+fn clients_that_two_loops_lend_to_steps_are_accepted() {
+    let round = format!("for client in &mut clients {{ {} }}", step("client.notify();"));
+    assert_eq!(verdict(&flow(&format!("let mut clients = new(); {round} {round}"))), UNTOUCHED);
+}
+
+#[test]
+fn call_on_a_parameter_counts_unless_it_resembles_a_client_or_a_buffer() {
+    for (code, expected) in [
+        ("o.mark_paid();", SHARED),
+        ("charge(o.id).await?; o.mark_paid(); show(o.id);", SHARED),
+        ("mark(o);", REFUSED),
+        ("o.send().await?; o.close();", UNTOUCHED),
+        ("o.execute()?;", UNTOUCHED),
+        ("o.reset(); send(o).await?;", UNTOUCHED),
+        ("mark(o); send(o).await?;", UNTOUCHED),
+        ("writeln!(o)?;", UNTOUCHED),
+    ] {
+        let helper = format!("#[abide::helper] async fn pay(&self, cx: &Flow, o: &mut Order) {{ {} }}", step(code));
+        assert_eq!(verdict(&helper), expected, "{code}");
+    }
+}
+
+#[test]
+fn change_of_an_element_a_text_or_the_object_counts() {
+    for (code, expected) in [
+        ("all[next()].mark_paid();", SHARED),
+        ("all[0].send().await?;", UNTOUCHED),
+        ("writeln!(all, \"paid\")?;", REFUSED),
+        ("self.mark_paid();", SHARED),
+        ("self.mark_paid()?;", SHARED),
+        ("let last = self.notes.pop();", SHARED),
+        ("self.client.send().await?;", UNTOUCHED),
+    ] {
+        assert_eq!(verdict(&flow(&format!("let mut all = new(); {} Ok(all)", step(code)))), expected, "{code}");
+    }
+}
