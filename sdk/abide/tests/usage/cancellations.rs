@@ -104,6 +104,16 @@ impl Purse {
         Ok(())
     }
 
+    async fn pay_out_in_time(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        let bank = cx.run("bank", || async {
+            pay("bank", SECOND).await?;
+            if REQUESTS.replace(1) == 0 { Err("no answer".into()) } else { Ok(()) }
+        });
+        cx.timeout(3_600 * SECOND, bank.retry(RetryPolicy::forever().initial(2 * SECOND))).await??;
+        self.balance -= 1;
+        Ok(())
+    }
+
     async fn give_forever(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         loop {
             cx.object::<Purse>("bob").deposit().await?;
@@ -265,6 +275,17 @@ fn step_whose_answer_is_lost_is_retried_in_spite_of_a_cancellation() {
             assert_money_adds_up(&world);
         };
         abide::testing::crash_at_every_commit(|| World::builder().bind::<Purse>(), test);
+    }
+}
+
+#[abide::test(bind(Purse))]
+async fn failed_step_in_a_timeout_gets_its_last_retry(world: World) {
+    for halves in [1, 3] {
+        REQUESTS.take();
+        let payment = world.client().object::<Purse>("alice").pay_out_in_time().send().await.unwrap();
+        cancel_after(&world, payment.id, halves * SECOND / 2).await;
+        world.advance(5 * SECOND).await;
+        assert!(world.unfinished().is_empty() && !is_cancelled(&world, payment.id).await, "{halves}");
     }
 }
 

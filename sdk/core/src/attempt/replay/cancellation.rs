@@ -39,6 +39,8 @@ pub(super) struct Cancellations {
     pub(super) lost: Option<Box<LostSteps>>,
     /// The names of the steps that have failed, and may have had their effect.
     pub(super) failed: BTreeMap<OpId, Rc<str>>,
+    /// Whether this attempt has asked for the poll in which their last retries start.
+    pub(super) has_requested_retries: bool,
     pub(super) callees: CancelledCallees,
     pub(super) withheld: Vec<WithheldCall>,
     /// Present while the cancellation waits for steps.
@@ -51,6 +53,7 @@ impl Cancellations {
             may_journal: level.has(level::SETTLED_CANCELS),
             lost: (lost_len > 0).then(|| Box::new(LostSteps::new(lost_len))),
             failed: BTreeMap::new(),
+            has_requested_retries: false,
             callees: CancelledCallees::default(),
             withheld: Vec::new(),
             step_deadline: None,
@@ -100,6 +103,7 @@ impl Replay {
         if self.stop_steps() {
             return true;
         }
+        let awaits_retries = self.await_last_retries();
         if self.ops.awaits_shielded() {
             // A shield in a `buffered` stream cannot end while the code waits in the body of its loop.
             if !std::mem::replace(&mut self.ops.shields.is_probed, true) {
@@ -114,7 +118,7 @@ impl Replay {
         if self.reveal_finished_step() {
             return true;
         }
-        if self.cancellations.step_deadline.is_some() || self.awaits_last_retry() {
+        if awaits_retries || self.cancellations.step_deadline.is_some() {
             return false;
         }
         self.cancellations.lost = None;

@@ -55,8 +55,14 @@ impl Replay {
         steps.map(|(op, name)| (*op, Rc::clone(name))).collect()
     }
 
-    pub(super) fn awaits_last_retry(&self) -> bool {
-        self.cancellations.failed.keys().any(|op| self.has_last_retry(*op))
+    /// Returns whether the cancellation has to wait for a last retry.
+    pub(super) fn await_last_retries(&mut self) -> bool {
+        let has_any = self.cancellations.failed.keys().any(|op| self.has_last_retry(*op));
+        // The cancellation has barred a step that was polled before the end of the journal, as one in a timeout is.
+        if has_any && !std::mem::replace(&mut self.cancellations.has_requested_retries, true) {
+            self.steps.request_start();
+        }
+        has_any
     }
 
     /// Reports the failed steps among those that receive the cancellation.
