@@ -442,7 +442,7 @@ pub struct Deployments {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Retry {
-    /// Delay after the first failed attempt. The option `retry` of a type or handler overrides single settings of this section.
+    /// Delay after the first failed attempt. The option `retry` of a type or handler overrides each setting here.
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
     pub initial_interval: Duration,

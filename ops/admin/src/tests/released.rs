@@ -21,6 +21,7 @@ const REMOVED: &[(&str, &str)] = &[
     ("InvocationDetails", "failures"),
     ("InvocationDetails", "scheduled_at"),
     ("IndexStatus", "waiting"),
+    ("ProblemKind", "changed-value"),
 ];
 
 /// The document of the previous release, without [`REMOVED`].

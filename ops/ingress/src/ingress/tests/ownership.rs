@@ -293,13 +293,14 @@ async fn handler_receives_only_verified_claims() {
 }
 
 #[tokio::test]
-async fn retry_with_a_rotated_token_gets_its_result_or_learns_that_it_ran() {
+async fn retry_with_a_rotated_token_learns_that_it_ran() {
     let desk = Desk::open(true).await;
     let old = desk.token("shop-1", &[]).await;
     let new = desk.token("shop-2", &[]).await;
     let draw = RouteRequest { line: "POST /Mirror/draw", header: "idempotency-key: k", body: "", is_protected: false };
     let first = desk.response(Some(&old), &draw).await;
-    let retry = desk.response(Some(&new), &draw).await;
+    assert_eq!(status(&desk.response(Some(&new), &draw).await), "410");
+    let retry = desk.response(Some(&old), &draw).await;
     assert_eq!((status(&retry), retry.lines().last()), ("200", first.lines().last()));
 
     let user = desk.client.acting_as("eve", &[]).unwrap();
