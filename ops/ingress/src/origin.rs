@@ -8,7 +8,8 @@
 //!   could not read the response.
 //! - **Names.** A page on `evil.example` can resolve that name to 127.0.0.1 and so become same-origin (DNS rebinding).
 //!   Its requests carry `evil.example` in `Host`, so a listener that checks names accepts only known ones. IP addresses
-//!   are always accepted, because they cannot be rebound.
+//!   are always accepted, because they cannot be rebound. A wildcard address is no protection, because a container
+//!   often publishes its port on a developer's machine.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -30,11 +31,20 @@ pub enum OriginError {
     Origin { origin: String, advice: &'static str },
 }
 
+/// The requests whose host names a listener checks.
+#[derive(Clone, Copy, Debug)]
+enum HostCheck {
+    All,
+    Browsers,
+    Off,
+}
+
 /// The hosts and origins that one listener accepts.
 #[derive(Clone, Debug)]
 pub struct OriginPolicy {
-    /// Accepted names in addition to the loopback names. `None` accepts all.
-    hosts: Option<Vec<String>>,
+    /// Accepted names in addition to the loopback names.
+    hosts: Vec<String>,
+    host_check: HostCheck,
     /// The setting that `hosts` come from.
     hosts_setting: &'static str,
     origins: Vec<String>,
@@ -45,13 +55,22 @@ pub struct OriginPolicy {
 }
 
 impl OriginPolicy {
-    /// Returns the policy for an ingress at `addr`. Host names are checked only on loopback or if some are configured,
-    /// because a node on a network may not know all its names.
+    /// Returns the policy for an ingress at `addr`.
     pub(crate) fn ingress(settings: &config::Ingress, addr: SocketAddr) -> Self {
-        let matter = addr.ip().is_loopback() || !settings.hosts.is_empty();
-        let any = settings.hosts.iter().any(|host| host == ANY);
+        let host_check = if settings.hosts.iter().any(|host| host == ANY) {
+            HostCheck::Off
+        } else if addr.ip().is_loopback() || !settings.hosts.is_empty() {
+            HostCheck::All
+        } else if settings.has_tls() {
+            // The browser checks the name against the certificate.
+            HostCheck::Off
+        } else {
+            // A node on a network may not know all its names, and only a browser can be misled by one.
+            HostCheck::Browsers
+        };
         Self {
-            hosts: (matter && !any).then(|| settings.hosts.clone()),
+            hosts: settings.hosts.clone(),
+            host_check,
             hosts_setting: "ingress.hosts",
             origins: settings.origins.clone(),
             advice: "; if they are yours, add the origin to `ingress.origins`",
@@ -61,9 +80,9 @@ impl OriginPolicy {
 
     /// Returns the policy for the admin listener, which always checks host names and accepts no other origin.
     pub fn admin(settings: &config::Admin) -> Self {
-        let hosts = Some(settings.hosts.clone());
         Self {
-            hosts,
+            hosts: settings.hosts.clone(),
+            host_check: HostCheck::All,
             hosts_setting: "admin.hosts",
             origins: Vec::new(),
             advice: "",
@@ -76,9 +95,15 @@ impl OriginPolicy {
     pub fn check(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<Option<HeaderValue>, OriginError> {
         let text = |name: &HeaderName| headers.get(name).map(|value| value.to_str().unwrap_or_default());
         let host = uri.authority().map(|authority| authority.as_str()).or_else(|| text(&header::HOST));
+        let checks_host = match self.host_check {
+            HostCheck::All => true,
+            HostCheck::Browsers => may_be_browser(headers),
+            HostCheck::Off => false,
+        };
         // Browsers always send a host, but old tools may not.
-        if let (Some(names), Some(host)) = (&self.hosts, host)
-            && !is_known_host(host, names)
+        if let Some(host) = host
+            && checks_host
+            && !is_known_host(host, &self.hosts)
         {
             let host = host.chars().take(SHOWN_MAX).collect();
             return Err(OriginError::Host { host, setting: self.hosts_setting });
@@ -123,9 +148,24 @@ pub(crate) fn may_be_cross_site(headers: &HeaderMap) -> bool {
     let text = |name: &HeaderName| headers.get(name).map(HeaderValue::as_bytes);
     match text(&FETCH_SITE) {
         Some(site) => !matches!(site, b"same-origin" | b"none"),
-        // Every browser's user agent has this prefix, and few others do.
-        None => text(&header::USER_AGENT).is_some_and(|agent| agent.starts_with(b"Mozilla/")),
+        None => has_browser_agent(headers),
     }
+}
+
+/// Every browser's user agent has this prefix, and few others do.
+fn has_browser_agent(headers: &HeaderMap) -> bool {
+    headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla/"))
+}
+
+/// Returns whether a web page may have sent the request.
+fn may_be_browser(headers: &HeaderMap) -> bool {
+    // A plain page's own GET has no origin, and its script can replace the user agent. It cannot remove the language.
+    // The `fetch` of Node.js also sends a language, but with a mode, which no plain page can send.
+    let has_language = headers.contains_key(header::ACCEPT_LANGUAGE) && !headers.contains_key(FETCH_MODE);
+    has_language
+        || has_browser_agent(headers)
+        || headers.contains_key(header::ORIGIN)
+        || headers.contains_key(FETCH_SITE)
 }
 
 /// Maximum length of a foreign name quoted in a refusal.
@@ -195,6 +235,23 @@ mod tests {
         let refused = check(&ingress("127.0.0.1:1", &[], &[]), &Method::GET, &[("host", "evil.example")]).unwrap_err();
         assert!(refused.to_string().contains("`evil.example` is not a name of this node"), "{refused}");
         assert!(refused.to_string().contains("`ingress.hosts`"), "{refused}");
+    }
+
+    #[test]
+    fn browser_with_an_unknown_host_is_refused_on_a_wildcard_address() {
+        let policy = ingress("0.0.0.0:8080", &[], &[]);
+        for (headers, is_browser) in [
+            (&[("origin", "http://page.example:8080")][..], true),
+            (&[("sec-fetch-site", "same-origin")], true),
+            (&[("user-agent", "Mozilla/5.0")], true),
+            (&[("user-agent", "curl/8"), ("accept-language", "*")], true),
+            (&[("user-agent", "curl/8")], false),
+            (&[("user-agent", "node"), ("accept-language", "*"), ("sec-fetch-mode", "cors")], false),
+        ] {
+            let checked = check(&policy, &Method::GET, &[&[("host", "page.example:8080")], headers].concat());
+            assert_eq!(matches!(checked, Err(OriginError::Host { .. })), is_browser, "{headers:?}");
+        }
+        assert_eq!(check(&policy, &Method::GET, &[("host", "localhost"), ("user-agent", "Mozilla/5.0")]), Ok(None));
     }
 
     /// Covers every kind of browser request, with default settings.
