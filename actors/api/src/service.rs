@@ -122,7 +122,7 @@ pub struct Service {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServiceChange {
-    /// Whether it can be called from outside.
+    /// Whether it can be called from outside. `false` also holds for later registrations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub public: Option<bool>,
     /// How long results are kept.

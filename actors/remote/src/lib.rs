@@ -59,7 +59,7 @@ mod turn;
 pub use endpoint::{CallerSettings, ConnectError, Endpoint, InvalidUri};
 pub use gate::KnownRules;
 pub use identity::{InvalidKey, SigningIdentity};
-pub use manifest::{Defaults, Manifest, ManifestError, PROTOCOL_MAX, PROTOCOL_MIN, ProtocolMode};
+pub use manifest::{Defaults, Manifest, ManifestError, PROTOCOL_MAX, PROTOCOL_MIN, ProtocolMode, resembles_require};
 pub use service::services;
 pub use silent::SilentHandler;
 

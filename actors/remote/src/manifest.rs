@@ -3,6 +3,7 @@
 //! A flow keeps its protocol version where that decides its random seed, which the SDK chooses in version 5.
 
 mod ignored;
+mod metadata;
 mod turns;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use abide_sdk::service::{
 use serde::Deserialize;
 use serde_json::Value;
 
+pub use self::metadata::resembles_require;
 use crate::buffered::HOLD_TIME;
 
 /// The oldest supported protocol version.
@@ -379,8 +381,10 @@ impl ManifestService {
     /// Validates the options of the service's handlers.
     fn check_terms(&self) -> Result<(), ManifestError> {
         self.check_turns()?;
+        self.declared.check_metadata(&self.name)?;
         for handler in &self.handlers {
             let what = format!("{}/{}", self.name, handler.name);
+            handler.declared.check_metadata(&what)?;
             let runs = self.access(handler) == Ok(Access::Workflow);
             if runs && handler.declared.idempotency_retention.is_some() {
                 return Err(invalid(

@@ -1,14 +1,8 @@
 //! Finds the settings of a manifest that have no effect.
 
 use abide_model::command::Form;
-use abide_model::protocol::TURN_METADATA;
-use abide_model::protocol::caller::REQUIRE_METADATA;
 
 use super::{Manifest, ManifestOptions};
-use crate::WATCH_METADATA;
-
-/// The metadata with which a deployment sets options of Abide.
-const OPTIONS: &[&str] = &[REQUIRE_METADATA, TURN_METADATA, WATCH_METADATA];
 
 impl Manifest {
     /// Describes each setting that has no effect.
@@ -39,14 +33,6 @@ impl ManifestOptions {
 
     fn ignored(&self, owner: &str) -> Vec<String> {
         let mut found = Vec::new();
-        for (name, _) in self.metadata.iter().flatten() {
-            if name.trim().to_ascii_lowercase().starts_with("abide") && !OPTIONS.contains(&name.as_str()) {
-                let known = OPTIONS.join("`, `");
-                found.push(format!(
-                    "the metadata `{name}` of `{owner}` is not an option of deployments, which have `{known}`"
-                ));
-            }
-        }
         for (name, _) in self.unknown.iter().filter(|(_, value)| !value.is_null()) {
             found.push(format!("the option `{name}` of `{owner}` is unknown and has no effect"));
         }

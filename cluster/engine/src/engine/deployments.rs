@@ -1,6 +1,7 @@
 //! Registers deployments: fetches their manifests, validates them and stores them in the meta group.
 
 mod confirmations;
+mod privacy;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -17,7 +18,7 @@ use abide_model::protocol::{Failure, Header};
 use abide_model::table::{DeploymentRow, ServiceOverrides};
 use abide_remote::discovery::{Discovered, DiscoveryError, discover};
 use abide_remote::function::{InvokeError, is_arn};
-use abide_remote::{InvalidUri, Manifest, ManifestError, SilentHandler};
+use abide_remote::{InvalidUri, Manifest, ManifestError, SilentHandler, resembles_require};
 use abide_sdk::Registry;
 use abide_sdk::service::{Kind, ServiceDescriptor};
 use tokio::time::{Instant, timeout};
@@ -172,6 +173,13 @@ impl Deployments {
             self.until_in_effect_elsewhere().await;
             return Ok(Registered { id, row, known: true });
         }
+        if let Some(name) = new.metadata.keys().find(|name| resembles_require(name)) {
+            let text = format!(
+                "the metadata `{name}` protects nothing on a whole deployment: declare `abide.require` in the code of a \
+                 service or handler"
+            );
+            return Err(EngineError::invalid(text).into());
+        }
         let address = DeploymentRow {
             uri,
             http1: new.http1,
@@ -187,7 +195,7 @@ impl Deployments {
         };
         // An operator's choice survives `force`, because Restate's tools cannot repeat it.
         let credentials = new.credentials.or_else(|| known.as_ref()?.credentials_choice());
-        let row = DeploymentRow {
+        let mut row = DeploymentRow {
             manifest: json,
             sdk: sdk.unwrap_or_default(),
             credentials: credentials == Some(true),
@@ -196,6 +204,7 @@ impl Deployments {
             metadata: new.metadata,
             ..address
         };
+        privacy::inherit(&mut row, &self.router.cluster().wanted().deployments);
         if new.dry_run {
             return Ok(Registered { id, row, known: known.is_some() });
         }
@@ -236,7 +245,7 @@ impl Deployments {
         if let (Ok(old), false) = (Manifest::parse(&before.manifest), change.overwrite) {
             manifest.replaces(&old).map_err(DeploymentError::Incomplete)?;
         }
-        let row = DeploymentRow {
+        let mut row = DeploymentRow {
             manifest: json,
             sdk: sdk.unwrap_or_default(),
             credentials: change.credentials.unwrap_or(before.credentials),
@@ -244,6 +253,7 @@ impl Deployments {
             revision: if revision == Revision::Next { self.next_revision() } else { before.revision },
             ..address
         };
+        privacy::inherit(&mut row, &self.router.cluster().wanted().deployments);
         if change.dry_run {
             return Ok(Registered { id: id.to_owned(), row, known: true });
         }
@@ -256,7 +266,7 @@ impl Deployments {
     }
 
     /// Overrides the options of a deployment's service. Options absent from `overrides` keep their values. A new
-    /// registration resets all overrides.
+    /// registration resets all overrides except `public = false`.
     ///
     /// # Errors
     /// Returns [`EngineError::UnknownService`], or [`EngineError::Refused`] for a native service, whose options are set
@@ -281,11 +291,7 @@ impl Deployments {
         }
         let before = self.deployment(id)?;
         let mut row = before.clone();
-        let index = row.overrides.iter().position(|known| known.service == overrides.service).unwrap_or_else(|| {
-            row.overrides.push(ServiceOverrides { service: overrides.service.clone(), ..ServiceOverrides::default() });
-            row.overrides.len() - 1
-        });
-        let known = &mut row.overrides[index];
+        let known = privacy::overrides_of(&mut row, &overrides.service);
         known.public = overrides.public.or(known.public);
         known.idempotency_retention = overrides.idempotency_retention.or(known.idempotency_retention);
         known.workflow_completion_retention =
@@ -346,7 +352,12 @@ impl Deployments {
 
     /// Removes a deployment. Flows that are pinned to it wait until it is registered again.
     #[boxed]
-    pub async fn unregister(&self, id: &str) -> Result<(), EngineError> {
+    pub async fn unregister(&self, id: &str) -> Result<(), DeploymentError> {
+        let wanted = self.router.cluster().wanted();
+        for (successor, row) in privacy::successors(id, &wanted.deployments) {
+            let before = wanted.deployments.get(&successor).cloned();
+            self.deploy(successor, row, before, Revision::Same).await?;
+        }
         self.propose_meta(MetaAction::Undeploy(Undeploy { id: id.to_owned() })).await?;
         self.until(|rows| (!rows.contains_key(id)).then_some(())).await;
         self.until_in_effect_elsewhere().await;

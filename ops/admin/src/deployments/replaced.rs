@@ -47,7 +47,6 @@ fn service_names(row: &DeploymentRow) -> Vec<String> {
 
 fn option_names(set: &ServiceOverrides) -> Vec<&'static str> {
     let options = [
-        ("`public = false` (clients can call the service unless its code makes it private)", set.public == Some(false)),
         ("`public = true`", set.public == Some(true)),
         ("`idempotency_retention`", set.idempotency_retention.is_some()),
         ("`workflow_completion_retention`", set.workflow_completion_retention.is_some()),
@@ -75,9 +74,9 @@ mod tests {
 
     #[test]
     fn registration_names_only_the_overrides_in_effect() {
-        let private = ServiceOverrides { service: "Mail".into(), public: Some(false), ..ServiceOverrides::default() };
-        let mut before = vec![("a".to_owned(), DeploymentRow { overrides: vec![private], ..row("Mail", 1, 6) })];
-        assert!(overrides(&before, &row("Mail", 2, 6))[0].message.contains("`Mail`: `public = false`"));
+        let public = ServiceOverrides { service: "Mail".into(), public: Some(true), ..ServiceOverrides::default() };
+        let mut before = vec![("a".to_owned(), DeploymentRow { overrides: vec![public], ..row("Mail", 1, 6) })];
+        assert!(overrides(&before, &row("Mail", 2, 6))[0].message.contains("`Mail`: `public = true`"));
         assert!(overrides(&before, &row("Other", 2, 6)).is_empty());
         assert!(overrides(&before, &before[0].1).is_empty(), "an activation keeps them");
         before.push(("b".to_owned(), row("Mail", 2, 6)));

@@ -88,16 +88,68 @@ async fn handlers_list_inherited_retentions_except_to_restates_command() {
 
 #[tokio::test]
 async fn settings_without_an_effect_get_a_warning_each() {
-    let metadata = json!({ "abide.requires": "admin", "abide.turn": "true", "team": "a" });
+    let metadata = json!({ "abide.turn": "true", "team": "a" });
     let handlers = json!([{ "name": "add", "metadata": metadata, "enableLazyState": true, "unset": null }]);
     let (process, played) = play(6, object(json!({ "handlers": handlers, "laterOption": 1 }))).await;
-    let body =
-        json!({ "uri": played.uri, "force": true, "auth": {}, "arn": null, "metadata": { "abide.require": "a" } });
+    let body = json!({ "uri": played.uri, "force": true, "auth": {}, "arn": null, "metadata": { "abide.turn": "a" } });
     let info = process.admin.json("/deployments", body).expect().await.field("info").to_string();
-    let expected =
-        ["`abide.requires` of `Cart/add`", "`laterOption` of `Cart`", "lazy state", "`auth`", "whole deployment"];
+    let expected = ["`laterOption` of `Cart`", "lazy state", "`auth`", "whole deployment"];
     assert!(expected.iter().all(|text| info.contains(text)), "{info}");
     assert_eq!(info.matches("Warning").count(), expected.len(), "{info}");
+}
+
+#[tokio::test]
+async fn misspelled_or_misplaced_requirement_is_refused() {
+    let (process, known) = play(6, object(json!({}))).await;
+    let services = [object(json!({ "metadata": { "abide.requires": "admin" } }))];
+    let manifest = json!({ "protocolMode": "BIDI_STREAM", "minProtocolVersion": 5, "maxProtocolVersion": 6, "services": services });
+    let misspelled = Played::start(&manifest).await;
+    let registered = async || process.admin.get("/deployments").ok::<Value>().await;
+    let before = registered().await;
+    for body in [
+        json!({ "uri": misspelled.uri }),
+        json!({ "uri": known.uri, "force": true, "metadata": { "abide.require": "admin" } }),
+    ] {
+        let refused = process.admin.json("/deployments", body).expect().await;
+        assert!(refused.status >= 400 && refused.text().contains("`abide.require`"), "{refused:?}");
+    }
+    assert_eq!(registered().await, before);
+}
+
+#[tokio::test]
+async fn private_service_stays_private_under_every_other_deployment() {
+    let (process, _first) = play(6, object(json!({}))).await;
+    let patch = async |path: &str, body: Value| {
+        let request = process.admin.request("PATCH".parse().unwrap(), path).header("content-type", "application/json");
+        request.body(body.to_string()).ok::<Value>().await
+    };
+    let current = async || {
+        let service: Value = process.admin.get("/services/Cart").ok().await;
+        format!("/deployments/{}", service["deployment_id"].as_str().unwrap())
+    };
+    let status = async || process.ingress.json("/Cart/a/add/send?delay=1h", 1).expect().await.status;
+    let first = current().await;
+    let _second = join(&process, 6, object(json!({}))).await;
+    let second = current().await;
+    let third = join(&process, 6, object(json!({}))).await;
+    patch("/services/Cart", json!({ "public": false })).await;
+
+    process.admin.json("/deployments", json!({ "uri": third.uri, "force": true })).ok::<Value>().await;
+    assert_eq!(status().await, 400, "after a repeated registration");
+
+    let removal = process.admin.request("DELETE".parse().unwrap(), &format!("{}?force=true", current().await));
+    assert_eq!(removal.expect().await.status, 202);
+    assert_eq!((current().await, status().await), (second, 400), "after a removal");
+
+    patch(&first, json!({ "activate": true })).await;
+    assert_eq!((current().await, status().await), (first, 400), "after a rollback");
+
+    let _fourth = join(&process, 6, object(json!({}))).await;
+    assert_eq!(status().await, 400, "after a new registration");
+
+    patch("/services/Cart", json!({ "public": true })).await;
+    let _fifth = join(&process, 6, object(json!({}))).await;
+    assert_eq!(status().await, 202, "only an operator opens it");
 }
 
 #[tokio::test]
