@@ -58,7 +58,7 @@ lacks PodMonitor plain
 has 'credentials: { name: "scraper", key: token }' full
 has 'serverName: abide.prod.svc' full --namespace prod
 has 'set podMonitor.tokenSecret' full --set podMonitor.tokenSecret=
-has 'add Prometheus to networkPolicy.adminFrom' plain --set podMonitor.enabled=true
+has 'add Prometheus to networkPolicy.adminFrom' plain --set podMonitor.enabled=true,auth.required=false
 
 lacks PrometheusRule plain
 has '"release": "prometheus"' full --show-only templates/rules.yaml
@@ -69,15 +69,35 @@ lacks jobLabel full
 lacks 'kind: ServiceMonitor' full
 
 documented_values() { sed -n '/^podMonitor:/,/^```/p' ops/manual/src/operate/monitoring.md | sed '$d'; }
-documented_values | has 'kind: PodMonitor' plain --set auth.required=true --values -
+documented_values | has 'kind: PodMonitor' plain --values -
 documented_values | has 'kind: PrometheusRule' plain --values -
 
-notes() { helm install abide ops/package/helm --dry-run=client --set image.repository=abide "$@" | sed -n '/^NOTES:/,$p'; }
-for values in auth.required=true settings.auth.required=true auth.required=true,peerTlsSecret=certs,settings.peer.tls=allow; do
-    has 'Any pod that reaches it can join the cluster and act as admin' notes --set "$values"
+for values in auth.enabled=true peerTLSSecret=certs snapshots.too=s3://backups auth.required=yes; do
+    has 'specifications of the schema' plain --set "$values"
 done
-has 'unknown value auth.enabled' notes --set auth.enabled=true
-has 'requires no tokens' notes --set auth.enabled=true
-lacks WARNING notes
-lacks WARNING notes --set auth=null
-lacks WARNING notes --values tests/package/values.yaml
+
+tokens='ABIDE_AUTH__REQUIRED: "true"'
+has "$tokens" plain
+has "$tokens" plain --set auth=null
+lacks "$tokens" plain --set auth.required=false
+has 'ABIDE_PEER__TLS: "require"' plain
+lacks ALLOW_PLAIN_REMOTE plain
+has ALLOW_PLAIN_REMOTE plain --set peerTlsSecret=certs,settings.peer.tls=allow
+has 'secretName: "abide-peer-certificates"' plain
+lacks 'kind: Secret' plain --set peerTlsSecret=certs
+has 'abide tokens create' helm install abide ops/package/helm --dry-run=client --set image.repository=abide
+
+# Without a cluster, `lookup` finds nothing. In this copy of the chart, it reads the installed objects from `global`.
+copy=$(mktemp -d)
+trap 'rm -r "$copy"' EXIT
+cp -r ops/package/helm/. "$copy"
+sed -i -E 's/lookup "v1" "([A-Za-z]+)" (\.root)?\.Release[^}]*/\2.Values.global.\1 /' "$copy"/templates/*
+upgraded() { helm template abide "$copy" --set image.repository=abide --set-json "global={\"ConfigMap\": {\"data\": $1}}" "${@:2}"; }
+
+lacks "$tokens" upgraded '{}'
+has "$tokens" upgraded '{}' --set auth.required=true
+has "$tokens" upgraded '{"ABIDE_AUTH__REQUIRED": "true"}'
+has 'ABIDE_PEER__TLS: "allow"' upgraded '{}'
+has 'ABIDE_PEER__TLS: "allow"' upgraded '{"ABIDE_PEER__TLS": "allow"}'
+has 'ABIDE_PEER__TLS: "require"' upgraded '{"ABIDE_PEER__TLS": "require"}'
+has 'tls.key: installed' upgraded '{}' --set 'global.Secret.data.tls\.key=installed'

@@ -33,8 +33,11 @@ expect() {
     [ "$2" = "$3" ] || fail "$1: expected $3, got $2"
 }
 
+# The flags with which `request` authenticates.
+credentials=()
+
 request() {
-    curl --silent --show-error --fail-with-body --max-time 60 "$@"
+    curl --silent --show-error --fail-with-body --max-time 60 "${credentials[@]}" "$@"
 }
 
 eventually() {

@@ -27,7 +27,10 @@ eventually kubectl get pods plain-{0..2} full-{0..4}
 
 sizes_from_request() { kubectl get statefulset plain --output yaml | grep -c requests.cpu; }
 upgrade() { helm upgrade plain "$repository/ops/package/helm" --set image.repository=abide "$@"; }
+certificates() { kubectl get secret plain-peer-certificates --output 'jsonpath={.data}'; }
+installed=$(certificates)
 upgrade --set replicas=4
+expect "certificates after an upgrade" "$(certificates)" "$installed"
 expect "a new release after an upgrade" "$(sizes_from_request)" 1
 expect "revisions of the pods" "$(kubectl get controllerrevisions --output name | grep -c /plain-)" 1
 upgrade --set sizeFromRequest=false

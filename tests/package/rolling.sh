@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
-# Three nodes with the chart's settings survive a rolling restart. Each pod is a network namespace. A new pod has a new
+# Three nodes with the chart's default settings and certificates survive a rolling restart. Each pod is a network namespace. A new pod has a new
 # address, its name resolves only once it is ready, and requests still arrive after SIGTERM. Clients never retry.
 # shellcheck source=tests/package/common.sh
 source "$(dirname "$0")/common.sh"
 
 abide=$1/abide
-mapfile -t settings < <(helm template abide "$repository/ops/package/helm" --show-only templates/settings.yaml \
-    --set image.repository=abide,peerTlsSecret=certs,settings.peer.certs="$work/certs/node" |
-    sed -n 's/^  \(ABIDE_[A-Z_]*\): "\(.*\)"$/\1=\2/p')
-"$abide" cluster certs create --dir certs >certs.log
+helm template abide "$repository/ops/package/helm" --set image.repository=abide,settings.peer.certs="$work/certs" >chart.yaml
+mapfile -t settings < <(sed -n 's/^  \(ABIDE_[A-Z_]*\): "\(.*\)"$/\1=\2/p' chart.yaml)
+mkdir certs
+for file in ca.crt tls.crt tls.key; do sed -n "s/^  $file: //p" chart.yaml | base64 --decode >"certs/$file"; done
 # Kubernetes mounts a Secret with this mode.
-chmod 440 certs/node/*
+chmod 440 certs/*
 
 mount -t tmpfs tmpfs /run
 echo 'hosts: files' >nsswitch.conf
@@ -60,6 +60,8 @@ client() {
 for pod in 0 1 2; do create_pod "$pod"; done
 publish
 for address in "${addresses[@]}"; do eventually request "$address:9070/health"; done
+expect "a request without a token" "$(curl --silent --output /dev/null --write-out '%{http_code}' "${addresses[0]}:9070/cluster")" 401
+credentials=(--oauth2-bearer "$(cat data-0/admin-token)")
 eventually settled
 deploy_sample 10.77.0.254:9080 "${addresses[0]}:9070"
 for address in "${addresses[@]}"; do eventually request -X POST "$address:8080/Basket/b/items"; done

@@ -23,17 +23,18 @@ snapshots:
   # A Secret with backup.key from `abide snapshot new-key`. Without it, snapshots are not encrypted.
   keySecret: ""
 
-# A Secret with ca.pem, node.pem and node-key.pem, or with cert-manager's ca.crt, tls.crt and tls.key. Without it, traffic between
-# nodes is not encrypted, and any pod that reaches the peer port can act as admin, even with `auth.required`. Set it in production.
+# A Secret with ca.pem, node.pem and node-key.pem, or with cert-manager's ca.crt, tls.crt and tls.key. Nodes authenticate each other
+# with it. Without it, the chart creates certificates once. Set it if you apply the output of `helm template`, as Argo CD does,
+# because that creates other certificates each time.
 peerTlsSecret: ""
 
 # A Secret with tls.crt and tls.key, as cert-manager writes it. With it, the ingress and the admin port serve only HTTPS.
 tlsSecret: ""
 
 auth:
-  # Requires tokens on the ingress and the admin port. Each pod has an admin token in /data/admin-token. Only `peerTlsSecret`
-  # protects the peer port.
-  required: false
+  # Requires tokens on the ingress and the admin port. Each pod has an admin token in /data/admin-token. `auto` is true for a new
+  # release, and keeps the behaviour of an installed one.
+  required: auto
   # The settings under `auth.jwt` in abide.toml, for example `{issuer: "https://login.example", audience: abide}`.
   jwt: {}
   # A Secret with the key client-secret, for signing in to the web UI through the identity provider.

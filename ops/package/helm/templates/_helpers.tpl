@@ -57,6 +57,21 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if not (contains "ABIDE_CLUSTER__ZONE" $variables) }}{{ $isOn }}{{ end }}
 {{- end }}
 
+{{- define "abide.peerSecret" -}}
+{{ .Values.peerTlsSecret | default (print (include "abide.name" .) "-peer-certificates") }}
+{{- end }}
+
+{{/* Is not empty if the release is new, or if its installed `variable` has the `value`. */}}
+{{- define "abide.isNewOrHas" -}}
+{{- $installed := lookup "v1" "ConfigMap" .root.Release.Namespace (include "abide.name" .root) }}
+{{- if or (not $installed) (eq (get $installed.data .variable) .value) }}true{{ end }}
+{{- end }}
+
+{{/* Is not empty if the nodes require tokens, by any value. */}}
+{{- define "abide.hasTokens" -}}
+{{- if contains "ABIDE_AUTH__REQUIRED: \"true\"" (include (print .Template.BasePath "/settings.yaml") .) }}true{{ end }}
+{{- end }}
+
 {{/* Adds the nested `settings` to the dictionary `env`, under the names of their variables. */}}
 {{- define "abide.flatten" -}}
 {{- range $key, $value := .settings }}

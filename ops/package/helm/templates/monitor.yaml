@@ -1,6 +1,6 @@
 {{- $monitor := .Values.podMonitor | default dict }}
 {{- if $monitor.enabled }}
-{{- if and (.Values.auth).required (not $monitor.tokenSecret) }}
+{{- if and (include "abide.hasTokens" .) (not $monitor.tokenSecret) }}
 {{- fail "with auth.required, set podMonitor.tokenSecret to a Secret whose key `token` has the role view" }}
 {{- end }}
 {{- if and .Values.networkPolicy.enabled (not .Values.networkPolicy.adminFrom) }}

@@ -141,9 +141,7 @@ spec:
             {{- if .Values.snapshots.keySecret }}
             - { name: backup-key, mountPath: /backup-key, readOnly: true }
             {{- end }}
-            {{- if .Values.peerTlsSecret }}
             - { name: certs, mountPath: /certs, readOnly: true }
-            {{- end }}
             {{- if .Values.tlsSecret }}
             - { name: tls, mountPath: /tls, readOnly: true }
             {{- end }}
@@ -155,12 +153,10 @@ spec:
             secretName: {{ quote . }}
             defaultMode: 0440
         {{- end }}
-        {{- with .Values.peerTlsSecret }}
         - name: certs
           secret:
-            secretName: {{ quote . }}
+            secretName: {{ include "abide.peerSecret" . | quote }}
             defaultMode: 0440
-        {{- end }}
         {{- with .Values.tlsSecret }}
         - name: tls
           secret:

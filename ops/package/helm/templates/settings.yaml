@@ -13,16 +13,18 @@
   "ADMIN__ALLOW_REMOTE" true
   "ADMIN__HOSTS" $hosts
   "PEER__ADDR" "0.0.0.0:5122"
+  "PEER__CERTS" "/certs"
   "DEPLOYMENTS__PRIVATE" true
 }}
 {{- /* `snapshot.restore` needs a node without `cluster.join`. */}}
 {{- if ne (len $join) 1 }}
 {{- $env = set $env "CLUSTER__JOIN" $join }}
 {{- end }}
-{{- if .Values.peerTlsSecret }}
-{{- $env = merge $env (dict "PEER__TLS" "require" "PEER__CERTS" "/certs") }}
+{{- if or .Values.peerTlsSecret (include "abide.isNewOrHas" (dict "root" . "variable" "ABIDE_PEER__TLS" "value" "require")) }}
+{{- $env = set $env "PEER__TLS" "require" }}
 {{- else }}
-{{- $env = set $env "PEER__ALLOW_PLAIN_REMOTE" true }}
+{{- /* A restarted pod must reach those that have no certificate yet. */}}
+{{- $env = set $env "PEER__TLS" "allow" }}
 {{- end }}
 {{- with .Values.snapshots.to }}
 {{- $env = set $env "SNAPSHOT__TO" . }}
@@ -35,11 +37,18 @@
 {{- $env = merge $env (dict (print . "__TLS_CERT") "/tls/tls.crt" (print . "__TLS_KEY") "/tls/tls.key") }}
 {{- end }}
 {{- end }}
-{{- if (.Values.auth).required }}
+{{- $tokens := toString (.Values.auth).required }}
+{{- if has $tokens (list "auto" "<nil>") }}
+{{- $tokens = include "abide.isNewOrHas" (dict "root" . "variable" "ABIDE_AUTH__REQUIRED" "value" "true") }}
+{{- end }}
+{{- if eq $tokens "true" }}
 {{- $env = set $env "AUTH__REQUIRED" true }}
 {{- end }}
 {{- include "abide.flatten" (dict "env" $env "prefix" "AUTH__JWT__" "settings" (.Values.auth).jwt) }}
-{{- include "abide.flatten" (dict "env" $env "prefix" "" "settings" .Values.settings) -}}
+{{- include "abide.flatten" (dict "env" $env "prefix" "" "settings" .Values.settings) }}
+{{- if ne $env.PEER__TLS "require" }}
+{{- $env = merge $env (dict "PEER__ALLOW_PLAIN_REMOTE" true) }}
+{{- end -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
