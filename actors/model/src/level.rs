@@ -28,6 +28,9 @@ impl FeatureLevel {
 /// store other rows and draw other numbers.
 pub const RANDOM_SECRETS: u8 = LEVEL_17;
 
+/// In a cluster that requires tokens, every peer needs a credential. The previous release may have none.
+pub const AUTHENTICATED_PEERS: u8 = LEVEL_17;
+
 /// An unset `partition_builds` means `one`. Below this level it means `mixed`, because all leaders must agree.
 pub const ONE_BUILD_BY_DEFAULT: u8 = LEVEL_17;
 /// A client's request with an idempotency key stores its [digest](crate::idempotency::RequestDigest).

@@ -156,8 +156,8 @@ pub struct Ingress {
     /// example `["https://app.example"]`. `*` allows all origins. The node's own origin needs no entry.
     pub origins: Vec<String>,
     /// Host names, without port, that requests may use besides `localhost` and IP addresses. Other names are refused to
-    /// prevent DNS rebinding. `*` allows all names, and so does an empty list unless `ingress.addr` is a loopback
-    /// address.
+    /// prevent DNS rebinding. `*` allows all names. Beyond loopback, an empty list restricts only browsers that use
+    /// plain HTTP.
     pub hosts: Vec<String>,
     /// PEM file with the listener's certificate chain. If it is set, the listener serves only HTTPS. The node reloads
     /// the file when it changes.
@@ -210,7 +210,8 @@ pub struct Peer {
     /// The `host:port` at which other nodes reach this one. If empty, the node uses `peer.addr`. Set it if that
     /// is a wildcard such as `0.0.0.0:5122` and the cluster spans machines.
     pub advertise: String,
-    /// Mutual TLS between nodes: `off`, `allow` (while migrating) or `require`.
+    /// Mutual TLS between nodes: `off`, `allow` (while migrating) or `require`. A cluster with tokens needs `allow` or
+    /// `require`, unless one user runs all its nodes on loopback.
     pub tls: Tls,
     /// Folder that contains `ca.pem`, `node.pem` and `node-key.pem`, or else `ca.crt`, `tls.crt` and `tls.key`. Unused
     /// if `peer.tls` is `off`.
@@ -223,7 +224,8 @@ pub struct Peer {
 #[serde(rename_all = "lowercase")]
 pub enum Tls {
     Off,
-    /// Uses TLS if the other node has a certificate. This is no safer than `Off` and serves to migrate to `Require`.
+    /// Uses TLS if the other node has a certificate. This serves to migrate to `Require`. Only a cluster
+    /// with tokens refuses the other nodes.
     Allow,
     /// Both nodes need a certificate from the cluster's authority.
     Require,

@@ -6,10 +6,11 @@ use std::{
     sync::{Arc, RwLock},
 };
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
+    admission::PeerAdmission,
     identity::{NodeId, PeerIdentity},
     log_once::LogOnce,
     refusal::Refusal,
@@ -34,6 +35,7 @@ pub(crate) struct PeerContext {
     pub(crate) settings: PeerSettings,
     /// Present unless TLS is off.
     pub(crate) tls: Option<TlsStore>,
+    pub(crate) admission: watch::Sender<PeerAdmission>,
     pub(crate) registry: PeerRegistry,
     /// Ends the reconnect backoff of each current peer.
     pub(crate) wakeups: RwLock<HashMap<NodeId, Arc<Notify>>>,
@@ -47,6 +49,7 @@ pub(crate) struct PeerContext {
 impl PeerContext {
     pub(crate) fn new(identity: PeerIdentity, settings: PeerSettings, tls: Option<TlsStore>) -> Self {
         Self {
+            admission: watch::Sender::new(settings.admission),
             settings,
             tls,
             registry: PeerRegistry::default(),
@@ -65,6 +68,27 @@ impl PeerContext {
     pub(crate) fn change_identity(&self, change: impl FnOnce(&mut PeerIdentity)) {
         let mut identity = self.identity.write().expect("the lock is not poisoned");
         change(Arc::make_mut(&mut identity));
+    }
+
+    pub(crate) fn admission(&self) -> PeerAdmission {
+        *self.admission.borrow()
+    }
+
+    pub(crate) async fn until_admission(&self, condition: impl Fn(PeerAdmission) -> bool) {
+        // The sender is part of `self`, so the channel cannot close while this waits.
+        let _ = self.admission.subscribe().wait_for(|admission| condition(*admission)).await;
+    }
+
+    /// Closes a plain connection through `over` once its peer, which speaks `protocol`, needs a credential.
+    pub(crate) fn watch_plain(self: &Arc<Self>, protocol: u32, over: CancellationToken) {
+        let context = self.clone();
+        self.tasks.spawn(async move {
+            tokio::select! {
+                () = context.until_admission(|admission| !admission.allows_plain(protocol)) => over.cancel(),
+                () = over.cancelled() => {}
+                () = context.stop.cancelled() => {}
+            }
+        });
     }
 
     pub(crate) fn wakeup(&self, node: NodeId) -> Option<Arc<Notify>> {

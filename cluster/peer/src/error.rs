@@ -44,6 +44,14 @@ pub enum PeerError {
     Exists { path: PathBuf },
     #[error("cannot generate the certificate: {reason}")]
     Generate { reason: String },
+    #[error("the local key `{}` cannot be used: {reason}; delete it, and the nodes create a new one", path.display())]
+    LocalKey { path: PathBuf, reason: String },
+    #[error(
+        "this cluster requires tokens, so its nodes must authenticate each other, and this node has no credential: run \
+         `abide cluster certificates --dir DIR`, and give every node `peer.certs = \"DIR/node\"` and \
+         `peer.tls = \"allow\"`"
+    )]
+    NoCredential,
 }
 
 impl PeerError {
@@ -63,6 +71,8 @@ impl PeerError {
             Self::NoNode { .. } => "PE010",
             Self::Exists { .. } => "PE011",
             Self::Generate { .. } => "PE012",
+            Self::LocalKey { .. } => "PE013",
+            Self::NoCredential => "PE014",
         }
     }
 

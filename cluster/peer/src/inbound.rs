@@ -35,6 +35,7 @@ use crate::{
 /// How the peer authenticated.
 pub(crate) enum Security {
     Plain,
+    LocalKey,
     Tls(Subject),
 }
 
@@ -149,6 +150,11 @@ impl<S: PeerHandler> InboundConnection<S> {
     }
 
     fn greet(&self, own: &PeerIdentity, other: &PeerIdentity, to: Option<NodeId>, link: u64) -> Result<(), Refusal> {
+        // Check this first, because the claim of another cluster can stop a node.
+        let is_plain = matches!(self.security, Security::Plain);
+        if is_plain && !self.context.admission().allows_plain(other.protocol.max) {
+            return Err(Refusal::Unauthenticated);
+        }
         let agreed = validate(own, other)?;
         // Check the certificate first, because the claims of a refused node are reported to this one.
         if let Security::Tls(subject) = &self.security
@@ -173,6 +179,9 @@ impl<S: PeerHandler> InboundConnection<S> {
         let reachable = sender.as_ref().map(|sender| sender.node);
         let greeted = Handshake { caller, member: sender, boot: agreed.boot };
         self.greeted.set(greeted).map_err(|_| Refusal::Superseded)?;
+        if is_plain {
+            self.context.watch_plain(other.protocol.max, self.over.clone());
+        }
         if let Some(wakeup) = reachable.and_then(|node| self.context.wakeup(node)) {
             wakeup.notify_one();
         }

@@ -14,12 +14,14 @@
 //! connection to an unresponsive peer closes within three seconds.
 //!
 //! Nodes authenticate with certificates from the cluster's own authority, see [`TlsSettings`]. The feature `certs`
-//! generates them.
+//! generates them. Nodes of one user on one machine can use a local key instead. [`PeerAdmission`] decides whether a
+//! peer needs either.
 
 #[cfg(feature = "certs")]
 pub mod certs;
 mod metrics;
 
+mod admission;
 mod error;
 mod identity;
 mod message;
@@ -28,6 +30,7 @@ mod settings;
 
 mod codec;
 mod io;
+mod local_key;
 mod log_once;
 mod subject;
 mod tls;
@@ -50,6 +53,7 @@ mod pool;
 mod peers;
 mod service;
 
+pub use admission::PeerAdmission;
 pub use bound::{Bound, RequestClass};
 pub use error::{NotSent, PeerError, RequestError, SendError};
 pub use identity::{NodeId, PeerIdentity, ProtocolRange};

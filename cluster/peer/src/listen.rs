@@ -5,26 +5,28 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use abide_model::causes::with_causes;
 use hyper::{server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use rustls::server::Acceptor;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Semaphore,
     time::{sleep, timeout},
 };
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 
 use crate::{
+    admission::PeerAdmission,
     context::{
         CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, PeerContext, RESETS_MAX, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES,
         TrackedExecutor,
     },
     inbound::{InboundConnection, Security},
     io::{BoxIo, configure},
+    local_key::{LOCAL_ALPN, LocalKey},
     metrics,
     pool::REQUESTS_MAX,
     service::PeerHandler,
     settings::TlsMode,
     subject::Subject,
-    tls::TlsStore,
 };
 
 /// Pause after a failed accept, for example when file descriptors run out.
@@ -78,7 +80,7 @@ async fn serve<S: PeerHandler>(tcp: TcpStream, remote: SocketAddr, context: &Arc
     let (io, security) = match secured {
         Ok(Ok(secured)) => secured,
         Ok(Err(error)) => return tracing::debug!(%remote, error, "peer connection closed"),
-        Err(_) => return tracing::debug!(%remote, "peer connection closed: TLS timeout"),
+        Err(_) => return tracing::debug!(%remote, "peer connection closed: timeout before the handshake"),
     };
     let inbound = Arc::new(InboundConnection::new(context.clone(), service, remote, security));
     let over = inbound.over.clone();
@@ -120,24 +122,38 @@ async fn serve<S: PeerHandler>(tcp: TcpStream, remote: SocketAddr, context: &Arc
 
 async fn secure(tcp: TcpStream, context: &PeerContext) -> Result<(BoxIo, Security), String> {
     configure(&tcp).map_err(|error| error.to_string())?;
-    let Some(store) = &context.tls else { return Ok((Box::new(tcp), Security::Plain)) };
-    match context.settings.tls_mode() {
-        TlsMode::Off => Ok((Box::new(tcp), Security::Plain)),
-        TlsMode::Require => decrypt(tcp, store).await,
-        TlsMode::Allow => {
-            let mut first = [0];
-            match tcp.peek(&mut first).await {
-                Ok(1) if first[0] == TLS_FIRST_BYTE => decrypt(tcp, store).await,
-                Ok(1) => Ok((Box::new(tcp), Security::Plain)),
-                Ok(_) => Err("closed before the first byte".to_owned()),
-                Err(error) => Err(error.to_string()),
-            }
-        }
+    let has_credential = context.tls.is_some() || context.settings.local_key.is_some();
+    if context.settings.tls_mode() == TlsMode::Require || (has_credential && begins_with_tls(&tcp).await?) {
+        return decrypt(tcp, context).await;
+    }
+    context.until_admission(|admission| admission != PeerAdmission::Undecided).await;
+    Ok((Box::new(tcp), Security::Plain))
+}
+
+async fn begins_with_tls(tcp: &TcpStream) -> Result<bool, String> {
+    let mut first = [0];
+    match tcp.peek(&mut first).await {
+        Ok(1) => Ok(first[0] == TLS_FIRST_BYTE),
+        Ok(_) => Err("closed before the first byte".to_owned()),
+        Err(error) => Err(error.to_string()),
     }
 }
 
-async fn decrypt(tcp: TcpStream, store: &TlsStore) -> Result<(BoxIo, Security), String> {
-    let tls = TlsAcceptor::from(store.current().server()).accept(tcp).await.map_err(|error| format!("TLS: {error}"))?;
+async fn decrypt(tcp: TcpStream, context: &PeerContext) -> Result<(BoxIo, Security), String> {
+    let failed = |error: std::io::Error| format!("TLS: {error}");
+    let begun = LazyConfigAcceptor::new(Acceptor::default(), tcp).await.map_err(failed)?;
+
+    let offers_local_key = begun.client_hello().alpn().is_some_and(|mut ids| ids.any(|id| id == LOCAL_ALPN));
+    if offers_local_key && context.settings.tls_mode() != TlsMode::Require {
+        let path = context.settings.local_key.as_ref().ok_or("this node has no local key")?;
+        let key = LocalKey::read(path).map_err(|error| error.to_string())?;
+        let config = key.server().map_err(|error| error.to_string())?;
+        let tls = begun.into_stream(config).await.map_err(failed)?;
+        return Ok((Box::new(tls), Security::LocalKey));
+    }
+
+    let store = context.tls.as_ref().ok_or("this node has no certificate")?;
+    let tls = begun.into_stream(store.current().server()).await.map_err(failed)?;
     let certificate = tls.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let subject = certificate.and_then(Subject::of).ok_or("its certificate names no node")?;
     Ok((Box::new(tls), Security::Tls(subject)))

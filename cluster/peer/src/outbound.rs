@@ -1,15 +1,17 @@
 //! Opens a connection to another node: TCP, TLS, HTTP/2 and the handshake.
 
-use std::{io, sync::Arc};
+use std::{io, path::Path, sync::Arc};
 
 use abide_model::causes::with_causes;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use rustls::ClientConfig;
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::{
+    admission::PeerAdmission,
     context::{
         CONNECTION_WINDOW_BYTES, HTTP_FRAME_BYTES, PeerContext, RESETS_MAX, SEND_BUFFER_BYTES, STREAM_WINDOW_BYTES,
         TrackedExecutor,
@@ -17,10 +19,11 @@ use crate::{
     error::NotSent,
     identity::NodeId,
     io::{BoxIo, configure},
+    local_key::LocalKey,
     message::{HelloRequest, WireIdentity},
     refusal::{Agreement, Refusal, validate},
     settings::TlsMode,
-    tls::{Material, server_name},
+    tls::server_name,
     wire::Wire,
 };
 
@@ -82,7 +85,17 @@ pub(crate) async fn connect(
     to: Option<NodeId>,
     link: u64,
 ) -> Result<OutboundConnection, DialError> {
-    timeout(context.settings.timing.connect, open(context, addr, to, link)).await.unwrap_or(Err(DialError::Timeout))
+    let attempts = async {
+        let offers_key = context.admission().needs_credential();
+        match open(context, addr, to, link, offers_key).await {
+            // A member that lags does not know yet that its cluster demands credentials.
+            Err(DialError::Refused(Refusal::Unauthenticated)) if !offers_key && context.identity().is_member() => {
+                open(context, addr, to, link, true).await
+            }
+            result => result,
+        }
+    };
+    timeout(context.settings.timing.connect, attempts).await.unwrap_or(Err(DialError::Timeout))
 }
 
 async fn open(
@@ -90,8 +103,9 @@ async fn open(
     addr: &str,
     to: Option<NodeId>,
     link: u64,
+    offers_key: bool,
 ) -> Result<OutboundConnection, DialError> {
-    let (io, encrypted) = secure(context, addr, to).await?;
+    let (io, encrypted) = secure(context, addr, to, offers_key).await?;
     let http_error = |reason| DialError::Http { reason, encrypted };
     let timing = &context.settings.timing;
     let (sender, connection) = http2::Builder::new(TrackedExecutor(context.tasks.clone()))
@@ -122,11 +136,22 @@ async fn open(
     let own = context.identity();
     let hello = HelloRequest { who: WireIdentity::from(&*own), to, link };
     let reply = wire.hello(hello).await.map_err(|status| http_error(status.message().to_owned()))?;
+    // Any process may have written this reply, so even its refusal does not count. The handshake was still useful: it
+    // shows that the node runs, and it keeps a node that has lost its disk from founding a second cluster.
+    if !encrypted && context.admission() == PeerAdmission::Authenticated {
+        return Err(DialError::Refusing(Refusal::Unauthenticated));
+    }
     if let Some(refusal) = Refusal::from_number(reply.refusal) {
         return Err(DialError::Refused(refusal));
     }
     let who = reply.who.ok_or(DialError::Refusing(Refusal::NoHandshake))?;
     let peer = validate(&own, &who.into()).map_err(DialError::Refusing)?;
+    if !encrypted {
+        if !context.admission().allows_plain(peer.protocol) {
+            return Err(DialError::Refusing(Refusal::Unauthenticated));
+        }
+        context.watch_plain(peer.protocol, over.clone());
+    }
     if to.is_some() && peer.node != to {
         return Err(DialError::Refusing(Refusal::WrongNode));
     }
@@ -137,17 +162,41 @@ async fn open(
     Ok(OutboundConnection { wire, peer, encrypted, over, _guard: guard })
 }
 
-async fn secure(context: &PeerContext, addr: &str, to: Option<NodeId>) -> Result<(BoxIo, bool), DialError> {
-    let tcp = dial(addr).await?;
-    let mode = context.settings.tls_mode();
-    let Some(store) = &context.tls else { return Ok((Box::new(tcp), false)) };
-    match (encrypt(tcp, &store.current(), to).await, mode) {
-        (Err(error), TlsMode::Allow) => {
-            tracing::debug!(addr, %error, "TLS with the peer failed; falling back to a plain connection");
-            Ok((Box::new(dial(addr).await?), false))
+/// Tries the certificate, then the local key, and then a plain connection. Also returns whether the peer has
+/// authenticated.
+async fn secure(
+    context: &PeerContext,
+    addr: &str,
+    to: Option<NodeId>,
+    offers_key: bool,
+) -> Result<(BoxIo, bool), DialError> {
+    if let Some(store) = &context.tls {
+        match encrypt(dial(addr).await?, store.current().client(to)).await {
+            Ok(io) => return Ok((io, true)),
+            Err(error) if context.settings.tls_mode() == TlsMode::Require => return Err(error),
+            Err(error) => tracing::debug!(addr, %error, "the peer does not authenticate with a certificate"),
         }
-        (result, _) => Ok((result?, true)),
     }
+    if offers_key
+        && let Some(path) = &context.settings.local_key
+        && let Some(key) = local_key(context, path)
+    {
+        match encrypt(dial(addr).await?, key.client()).await {
+            Ok(io) => return Ok((io, true)),
+            Err(error) => tracing::debug!(addr, %error, "the peer does not authenticate with the local key"),
+        }
+    }
+    Ok((Box::new(dial(addr).await?), false))
+}
+
+fn local_key(context: &PeerContext, path: &Path) -> Option<LocalKey> {
+    let key = LocalKey::read_or_create(path);
+    if let Err(error) = &key
+        && context.refusals.first((error.to_string(), Refusal::Unauthenticated))
+    {
+        tracing::error!(code = error.code(), %error, "cannot authenticate with the local key");
+    }
+    key.ok()
 }
 
 async fn dial(addr: &str) -> Result<TcpStream, DialError> {
@@ -156,8 +205,8 @@ async fn dial(addr: &str) -> Result<TcpStream, DialError> {
     Ok(tcp)
 }
 
-async fn encrypt(tcp: TcpStream, material: &Material, to: Option<NodeId>) -> Result<BoxIo, DialError> {
-    let config = material.client(to).map_err(|error| DialError::Tls(error.to_string()))?;
+async fn encrypt(tcp: TcpStream, config: Result<Arc<ClientConfig>, rustls::Error>) -> Result<BoxIo, DialError> {
+    let config = config.map_err(|error| DialError::Tls(error.to_string()))?;
     let tls = TlsConnector::from(config).connect(server_name(), tcp).await;
     Ok(Box::new(tls.map_err(|error| DialError::Tls(error.to_string()))?))
 }

@@ -16,12 +16,14 @@ use tokio::{
 use tokio_util::sync::DropGuard;
 
 use crate::{
+    admission::PeerAdmission,
     bound::{Bound, RequestClass},
     context::PeerContext,
     error::{NotSent, PeerError, RequestError, SendError},
     identity::{NodeId, PeerIdentity},
     link::{self, PeerLink},
     listen,
+    local_key::LocalKey,
     outbound::connect,
     parts::{Pieces, TooLarge},
     service::PeerHandler,
@@ -137,6 +139,24 @@ impl Peers {
 
     pub fn set_node(&self, node: NodeId) {
         self.change_identity(|identity| identity.node = Some(node));
+    }
+
+    /// Decides which peers need a credential, and closes the connections of those that lack one.
+    pub fn set_admission(&self, admission: PeerAdmission) {
+        self.0.context.admission.send_if_modified(|current| std::mem::replace(current, admission) != admission);
+    }
+
+    /// Checks that this node can authenticate itself. Without certificates, this creates the local key if necessary.
+    ///
+    /// # Errors
+    /// [`PeerError::NoCredential`], or the reason why the local key cannot be used.
+    pub fn check_credential(&self) -> Result<(), PeerError> {
+        let context = &self.0.context;
+        if context.tls.is_some() {
+            return Ok(());
+        }
+        let path = context.settings.local_key.as_ref().ok_or(PeerError::NoCredential)?;
+        LocalKey::read_or_create(path).map(drop)
     }
 
     #[must_use]

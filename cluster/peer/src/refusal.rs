@@ -24,12 +24,14 @@ pub enum Refusal {
     NoHandshake,
     Superseded,
     Overloaded,
+    /// One node demands a credential, and the nodes share none.
+    Unauthenticated,
     Unknown,
 }
 
 impl Refusal {
     /// All reasons with their numbers on the wire and their labels in metrics. Numbers are never reused.
-    const ALL: [(Self, u32, &'static str); 11] = [
+    const ALL: [(Self, u32, &'static str); 12] = [
         (Self::OtherCluster, 1, "other_cluster"),
         (Self::NoCommonProtocol, 2, "no_common_protocol"),
         (Self::CertificateMismatch, 3, "certificate_mismatch"),
@@ -41,6 +43,7 @@ impl Refusal {
         (Self::NoHandshake, 9, "no_handshake"),
         (Self::Superseded, 10, "superseded"),
         (Self::Overloaded, 11, "overloaded"),
+        (Self::Unauthenticated, 12, "unauthenticated"),
     ];
 
     /// The label of the reason in metrics and logs.
@@ -82,6 +85,10 @@ impl std::fmt::Display for Refusal {
             Self::NoHandshake => "the connection began without a handshake",
             Self::Superseded => "a newer connection of the node took over",
             Self::Overloaded => "the node takes no more connections or requests",
+            Self::Unauthenticated => {
+                "nodes must authenticate each other in a cluster that requires tokens: on loopback, run all nodes as \
+                 one user with `auth.required`; otherwise give all nodes certificates with `peer.certs` and `peer.tls`"
+            }
             Self::Unknown => "the other node, a newer build, gave a reason that this build does not know",
         })
     }

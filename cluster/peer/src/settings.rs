@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use crate::error::PeerError;
+use crate::{admission::PeerAdmission, error::PeerError};
 
 /// Maximum size of a frame, request, response or part.
 pub const FRAME_BYTES_MAX: usize = 40 << 20;
@@ -76,9 +76,9 @@ impl Default for Timing {
 /// A running cluster goes from `Off` to `Allow` on every node, then to `Require` on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsMode {
-    /// Plain connections only.
+    /// No certificates.
     Off,
-    /// Both are accepted on one port; calls try TLS first and fall back to plain. As safe as `Off`.
+    /// Both are accepted on one port; calls try TLS first and fall back to plain, as far as [`PeerAdmission`] allows.
     Allow,
     /// TLS 1.3 with certificates of the cluster's authority on both ends, nothing else.
     Require,
@@ -128,6 +128,10 @@ pub struct PeerSettings {
     pub tls: Option<TlsSettings>,
     /// Listen on addresses other than loopback although plain connections are accepted there.
     pub allow_plain_remote: bool,
+    /// The first value for [`Peers::set_admission`](crate::Peers::set_admission).
+    pub admission: PeerAdmission,
+    /// The file of the key that the nodes of one user share on one machine. The first node that needs it creates it.
+    pub local_key: Option<PathBuf>,
 }
 
 impl PeerSettings {

@@ -113,7 +113,7 @@ pub fn certificate_end(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
 }
 
 #[allow(deprecated, reason = "rustls 0.23.48 deprecates `ring`, but its successor needs a long C build")]
-fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

@@ -31,7 +31,7 @@ impl Exposure {
         });
         let peer =
             "The peer port is open to the network, so any client can join the cluster; set `peer.tls = \"require\"`.";
-        warnings.chain(self.has_open_peer_port.then(|| peer.to_owned())).collect()
+        warnings.chain((self.has_open_peer_port && !has_tokens).then(|| peer.to_owned())).collect()
     }
 }
 

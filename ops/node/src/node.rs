@@ -32,6 +32,7 @@ mod drivers;
 mod last_words;
 mod leave;
 mod memory;
+mod peer_admission;
 mod ports;
 mod runtimes;
 mod second_cluster;

@@ -218,6 +218,8 @@ impl Program {
             .env("ABIDE_ADMIN", "127.0.0.1:0")
             .env("ABIDE_PEER", "127.0.0.1:0")
             .env(LEDGER, self.ledger())
+            // Nodes with tokens share a key in this folder, which must not be the developer's own.
+            .env("XDG_CONFIG_HOME", std::env::current_exe().unwrap().with_file_name("config"))
             // A sample would write to the developer's own database.
             .env_remove("DATABASE_URL")
             .envs(self.environment.iter().map(|(name, value)| (name, value)))

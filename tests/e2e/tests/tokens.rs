@@ -128,6 +128,42 @@ async fn restored_cluster_keeps_its_tokens_and_stays_closed() {
     process.stop();
 }
 
+/// A member could read all data, and its own `admin-token` would work on all nodes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_without_a_credential_cannot_join_a_closed_cluster() {
+    let node = || Program::new(app("actors")).env("ABIDE_PARTITIONS", "1");
+    let mut founder = node().env(REQUIRED, "true");
+    founder.start().stop();
+    // Only the stored tables close the cluster now.
+    founder.set_env(REQUIRED, "false");
+    let first = founder.start();
+    let joiner = || node().env("ABIDE_JOIN", first.peer.clone());
+
+    let other_home = founder.path("other-user").display().to_string();
+    for stranger in [joiner(), joiner().env(REQUIRED, "true").env("XDG_CONFIG_HOME", other_home)] {
+        let process = stranger.begin();
+        wait::until("the node names the remedy", || async {
+            let said = process.said();
+            if said.contains("nodes must authenticate each other") { Ok(()) } else { Err(said) }
+        })
+        .await;
+        assert!(!stranger.data().join("IDENTITY").exists());
+        process.kill();
+    }
+
+    let mut member = joiner().env(REQUIRED, "true");
+    member.start().stop();
+    let view: Status = with(&node_token(&founder.data()), first.admin.get("/cluster")).ok().await;
+    assert_eq!(view.nodes.len(), 2);
+
+    // Beyond loopback, a member needs a certificate.
+    member.set_env("ABIDE_PEER", "0.0.0.0:0");
+    member.set_env("ABIDE_PEER__ALLOW_PLAIN_REMOTE", "true");
+    let ended = member.run();
+    assert!(ended.stderr.contains("PE014"), "{ended:?}");
+    first.stop();
+}
+
 async fn until_refused(process: &Process, token: &str) {
     wait::until("the token is refused", || async {
         let status = status(&process.admin, "/services", token).await;

@@ -7,7 +7,7 @@ use crate::repository::{read, texts};
 use crate::targets::{source_files, targets};
 
 /// The measurements, sweeps and child programs that run in no tier, and the short day, which the second tier runs alone.
-const IGNORED: [&str; 19] = [
+const IGNORED: [&str; 20] = [
     "bugs_in_all_cells_are_contained",
     "child_opens_volume",
     "child_uploads",
@@ -22,6 +22,7 @@ const IGNORED: [&str; 19] = [
     "measure_fault_impact",
     "older_release_is_refused_until_all_nodes_stop",
     "previous_release_partly_upgraded_allows_rollback",
+    "previous_release_with_tokens_and_plain_peers_upgrades_one_node_at_a_time",
     "single_node_with_held_level_goes_back_and_forward",
     "stalls_on_large_data_are_detected",
     "throughput",

@@ -179,7 +179,8 @@ impl PeerHandler for PeerService {
         let by = NodeId(node);
         let meant = NodeId(meant);
         match (refusal, &from.address) {
-            (PeerRefusal::NotJoined, Some(address)) => {
+            // A caller without a credential may still have this node's data, so it also prevents a second cluster.
+            (PeerRefusal::NotJoined | PeerRefusal::Unauthenticated, Some(address)) => {
                 self.callers.add(address.clone());
             }
             (PeerRefusal::OtherCluster, address) => {

@@ -15,15 +15,15 @@ use tokio::runtime::Handle;
 
 use crate::support::{Node, Probe, SOON, identity, patient, start_with, try_start};
 
-fn local() -> SocketAddr {
+pub(crate) fn local() -> SocketAddr {
     "127.0.0.1:0".parse().unwrap()
 }
 
-fn settings(mode: TlsMode, files: &TlsFiles) -> PeerSettings {
+pub(crate) fn settings(mode: TlsMode, files: &TlsFiles) -> PeerSettings {
     PeerSettings { tls: Some(TlsSettings { mode, files: files.clone() }), ..patient() }
 }
 
-fn issue(dir: &Path, node: Option<NodeId>) -> TlsFiles {
+pub(crate) fn issue(dir: &Path, node: Option<NodeId>) -> TlsFiles {
     let ca = dir.join("ca");
     if !ca.join("ca.pem").exists() {
         create_ca(&ca, CertOptions::for_ca()).unwrap();

@@ -109,6 +109,7 @@ fn unreached(view: &ClusterView, node: NodeId) -> Option<String> {
             "a node of another cluster answers at {address}: if the folder of {node} was emptied, stop that node and start it \
              with an empty folder and `--join`"
         )),
+        Some(refusal @ Refusal::Unauthenticated) => Some(format!("{node} runs at {address}, but {refusal}")),
         Some(Refusal::WrongNode) => Some(format!("another node answers at {address}")),
         _ if view.silent(node).is_some_and(|silent| silent < SILENCE_MAX) => {
             Some(format!("{node} reported recently, but cannot be reached at {address}: {reason}"))

@@ -45,7 +45,7 @@ use abide_model::command::NodeInfo;
 use abide_model::hold::{CopyMark, is_copy_id};
 use abide_model::id::NodeId;
 use abide_partition::Bounds;
-use abide_peer::{PeerSettings, Peers, ProtocolRange, TlsFiles, TlsMode, TlsSettings};
+use abide_peer::{PeerAdmission, PeerSettings, Peers, ProtocolRange, TlsFiles, TlsMode, TlsSettings};
 use abide_remote::function::FunctionInvoker;
 use abide_remote::{CallerSettings, SigningIdentity};
 use abide_sdk::{Client, Registry};
@@ -64,7 +64,9 @@ use super::memory::StorageMemory;
 use super::ports::{ListenAddresses, Ports, bind};
 use super::runtimes::Runtimes;
 use super::stop::{ABANDON_TIME, DRAIN_TIME};
-use super::{ExportThread, Exporter, Node, StartError, crash_pause, crashes, second_cluster, subscriptions};
+use super::{
+    ExportThread, Exporter, Node, StartError, crash_pause, crashes, peer_admission, second_cluster, subscriptions,
+};
 use crate::open_files::FileBudget;
 
 /// The supported versions of the peer protocol, which are feature levels, so only neighbouring releases connect. The
@@ -111,6 +113,8 @@ pub(super) fn start(
     let (ports, at_peer) = bind(config, start.runtimes.listeners.handle(), files)?;
     let (mut member, data) = identify(&start, at_peer, &ports.addresses)?;
     let opened = open(&start, &member, data, events, exporter)?;
+    let peer_runtime = start.runtimes.peers.handle();
+    peer_admission::follow(config, opened.cluster.clone(), member.peers.clone(), peer_runtime, ports.stop.clone())?;
     let engine = lead(&start, &mut member, &opened)?;
     serve(start, member, opened, engine, ports, router)
 }
@@ -180,13 +184,13 @@ fn identify(
     addresses: &ListenAddresses,
 ) -> Result<(NodeMembership, DataDir), StartError> {
     let StartContext { config, runtimes, health, driver, build, .. } = start;
-    let peer_settings = peer_settings(config, start.files);
     let advertised = &config.peer.advertise;
     let address = if advertised.is_empty() { addresses.peer.to_string() } else { advertised.clone() };
     if config.snapshot.restore == StartupRestore::IfEmpty {
         DataDir::discard_unfinished_restore(&config.data)?;
     }
     let known = DataDir::peek_identity(&config.data)?;
+    let peer_settings = peer_settings(config, start.files, known.is_some());
     let service = PeerService::new(driver.clone(), health.clone(), known.is_none());
     let transport = Transport::default();
     let store_uuid = known.as_ref().map_or_else(|| format!("{:032x}", random::u128()), |of| of.store_uuid.clone());
@@ -227,6 +231,9 @@ fn identify(
                 restore_if_wanted(config, &info.store_uuid, runtimes.listeners.handle())?;
             }
             let restored = DataDir::peek_identity(&config.data)?;
+            if restored.is_some() {
+                peers.set_admission(PeerAdmission::Undecided);
+            }
             service.settle();
             let data = pending.open(expected_data(config, joined.as_ref(), restored.as_ref(), &info.store_uuid))?;
             if joined.is_none() && restored.is_none() {
@@ -562,15 +569,21 @@ fn start_peers(
     Ok(service.listen(runtime, listener, identity, settings)?)
 }
 
-fn peer_settings(config: &Config, files: FileBudget) -> PeerSettings {
+fn peer_settings(config: &Config, files: FileBudget, has_data: bool) -> PeerSettings {
     let mode = match config.peer.tls {
         Tls::Off => TlsMode::Off,
         Tls::Allow => TlsMode::Allow,
         Tls::Require => TlsMode::Require,
     };
     let tls = (mode != TlsMode::Off).then(|| TlsSettings { mode, files: TlsFiles::find_in(&config.peer.certs) });
-    let mut settings =
-        PeerSettings { tls, allow_plain_remote: config.peer.allow_plain_remote, ..PeerSettings::default() };
+    let mut settings = PeerSettings {
+        tls,
+        allow_plain_remote: config.peer.allow_plain_remote,
+        // The stored tables may require tokens although the settings do not.
+        admission: if has_data { PeerAdmission::Undecided } else { peer_admission::while_empty(config) },
+        local_key: peer_admission::local_key(config),
+        ..PeerSettings::default()
+    };
     settings.limits.connections = files.peers;
     settings
 }

@@ -1,6 +1,7 @@
 //! Clusters in which this build meets the programs of releases.
 
 use abide_storage::DataDir;
+use e2e::cluster::Plan;
 use e2e::{Cli, Cluster, wait};
 
 use super::{PREVIOUS, released_program};
@@ -31,6 +32,31 @@ async fn previous_release_partly_upgraded_allows_rollback() {
         }
     }
     cluster.end();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the released programs: see folders/README.md"]
+async fn previous_release_with_tokens_and_plain_peers_upgrades_one_node_at_a_time() {
+    let released = released_program(PREVIOUS).expect("E2E_RELEASED has the previous release");
+    let certificates = crate::cluster_tls::certificates();
+    for mode in ["off", "allow"] {
+        let plan = Plan::new(&released).env("ABIDE_AUTH__REQUIRED", "true").env("ABIDE_PARTITIONS", "1");
+        let mut cluster = plan.start(3).await;
+        let token = std::fs::read_to_string(cluster.node(0).data().join("admin-token")).unwrap();
+        for place in 0..3 {
+            let id = cluster.id(&cluster.status().await, place).unwrap();
+            cluster.stop(place);
+            cluster.set_exe(place, app("bank"));
+            cluster.set_env(place, "ABIDE_PEER__TLS", mode);
+            cluster.set_env(place, "ABIDE_PEER__CERTS", certificates.path().join(id).display().to_string());
+            cluster.restart(place);
+            cluster.wait_healthy().await;
+            let deposit = cluster.node(place).ingress.json("/Account/gold/deposit", 1);
+            let balance: usize = deposit.header("authorization", format!("Bearer {}", token.trim())).ok().await;
+            assert_eq!(balance, place + 1, "{mode}");
+        }
+        cluster.end();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
