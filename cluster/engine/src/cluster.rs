@@ -132,7 +132,6 @@ struct ClusterInner {
     links: links::Links,
     /// Whether [`Cluster::check_caught_up`] has passed since the start.
     has_caught_up: AtomicBool,
-    has_open_proxy: AtomicBool,
     /// The expiry of each listener's certificate, in ms since the Unix epoch.
     certificates: Mutex<BTreeMap<String, u64>>,
     changes: Changes,
@@ -198,7 +197,6 @@ impl Cluster {
             lifecycle: lifecycle::Lifecycle::default(),
             links: links::Links::new(),
             has_caught_up: AtomicBool::new(false),
-            has_open_proxy: AtomicBool::new(false),
             certificates: Mutex::default(),
             changes: Changes::new(),
         }))
@@ -330,17 +328,6 @@ impl Cluster {
     /// Locks the backup status that this node reports to the others.
     pub(crate) fn backup(&self) -> MutexGuard<'_, BackupStatus> {
         self.0.backup.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Records that a proxy reaches an ingress that ignores `require`.
-    pub fn note_open_proxy(&self) {
-        if !self.0.has_open_proxy.swap(true, Ordering::Relaxed) {
-            tracing::warn!("a proxy forwards requests to this node, which ignores `require`; set `auth.required`");
-        }
-    }
-
-    pub fn has_open_proxy(&self) -> bool {
-        self.0.has_open_proxy.load(Ordering::Relaxed)
     }
 
     /// Records when the certificate of `listener` (`ingress`, `admin` or `peer`) expires.

@@ -92,7 +92,6 @@ pub struct IngressSettings {
     /// Whether handlers may receive credential headers.
     credentials: bool,
     origins: OriginPolicy,
-    is_loopback: bool,
     /// Requests per second of visitors.
     anonymous_rate: u32,
     /// The program's own routes.
@@ -109,7 +108,6 @@ impl IngressSettings {
             idle_timeout: config.idle_timeout,
             credentials: config.credentials,
             origins: OriginPolicy::ingress(config, addr),
-            is_loopback: addr.ip().to_canonical().is_loopback(),
             anonymous_rate: 0,
             router: None,
         }
@@ -145,10 +143,9 @@ impl Ingress {
         let has_authorize =
             state.directories.now().has_authorize || indexes.iter().any(|index| index.authorize.is_some());
         if has_requirements && !state.authenticator.is_required() {
-            let effect = if state.is_loopback { "accept" } else { "refuse" };
             tracing::warn!(
                 target: "abide_node::ingress",
-                "indexes and handlers with `require` {effect} all requests until `auth.required` is set"
+                "indexes and handlers with `require` refuse all requests on the ingress until `auth.required` is set"
             );
         }
         if has_authorize && !state.authenticator.is_required() {
@@ -180,15 +177,12 @@ impl Ingress {
     }
 
     /// Answers a request that a web application has passed on.
-    fn answer_mounted<B>(&self, mut request: Request<B>) -> impl Future<Output = BufferedResponse> + Send + use<B>
+    fn answer_mounted<B>(&self, request: Request<B>) -> impl Future<Output = BufferedResponse> + Send + use<B>
     where
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: std::fmt::Display,
     {
         let client = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|ConnectInfo(client)| client.ip());
-        if !client.is_some_and(|client| client.to_canonical().is_loopback()) {
-            request.extensions_mut().insert(access::RemoteClient);
-        }
         let client = client.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
         let state = Arc::clone(&self.0);
         async move { state.answer(client, request).await }
@@ -235,7 +229,6 @@ struct IngressState {
     /// Ends the open responses once the listener closes.
     stopping: Stop,
     origins: OriginPolicy,
-    is_loopback: bool,
     /// Whether handlers may receive credential headers.
     credentials: bool,
     metrics: ListenerMetrics,
@@ -259,7 +252,6 @@ impl IngressState {
             unsent_events: Shares::new(live::UNSENT_BYTES_MAX),
             stopping: Stop::default(),
             origins: settings.origins.clone(),
-            is_loopback: settings.is_loopback,
             authenticator,
             credentials: settings.credentials,
             metrics: ListenerMetrics::new("ingress"),

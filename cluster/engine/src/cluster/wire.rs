@@ -164,9 +164,7 @@ pub struct NodeStatus {
     /// The fingerprint of its program.
     #[prost(fixed64, tag = "52")]
     pub build: u64,
-    /// Whether its ingress ignores `require` and has received a request through a proxy.
-    #[prost(bool, tag = "60")]
-    pub has_open_proxy: bool,
+    // Tag 60 is retired.
     /// The access rules of its program.
     #[prost(message, optional, tag = "62")]
     pub access_rules: Option<abide_host::peer_rules::CallerRules>,

@@ -192,7 +192,6 @@ impl Peers {
             holds: containment.holds().own().into_iter().take(REPORTED_MAX).collect(),
             slow_calls: containment.slow_calls().into_iter().take(REPORTED_MAX).collect(),
             build: containment.crashes().facts().map_or(0, |facts| facts.build),
-            has_open_proxy: self.cluster.has_open_proxy(),
             access_rules: self.cluster.own_names().access_rules(),
             handlers_build: self.build,
             held_level: self.cluster.held_level(),

@@ -69,7 +69,6 @@ pub(super) fn find(view: &ClusterView) -> Vec<Problem> {
         found.extend(of_node(view, *node));
         found.extend(wrong_clock(view, *node));
         found.extend(certificates(view, *node));
-        found.extend(open_proxy(view, *node));
         found.extend(logs_ahead(view, *node));
         found.extend(view.full(*node).map(|(to, bound)| full(*node, to, bound)));
     }
@@ -256,15 +255,6 @@ fn certificates(view: &ClusterView, node: NodeId) -> impl Iterator<Item = Proble
         };
         let cause = format!("the {name} certificate of {node} {verb} at {}", Millis(*at));
         Some(Problem::new(severity, vec![node.to_string()], cause).with_action("replace its files"))
-    })
-}
-
-/// Reports a node that ignores `require` for the clients of a proxy.
-fn open_proxy(view: &ClusterView, node: NodeId) -> Option<Problem> {
-    let status = &view.reports.get(&node).filter(|_| view.is_alive(node))?.status;
-    (status.has_open_proxy && status.tokens_required_version == 0).then(|| {
-        let cause = format!("a proxy forwards requests to {node}, which ignores `require` on loopback");
-        Problem::new(Severity::Warning, vec![node.to_string()], cause).with_action("set `auth.required`")
     })
 }
 

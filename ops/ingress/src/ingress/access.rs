@@ -22,19 +22,11 @@ use super::path::ResultTarget;
 use super::{query_token, target};
 use crate::shares::Shareholder;
 
-const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-for", "x-forwarded-host", "x-real-ip"];
-
-/// Marks a request to the embedded service that may come from another machine, whatever `ingress.addr` is.
-#[derive(Clone, Copy)]
-pub(super) struct RemoteClient;
-
 /// The sender of a request that may use the ingress.
 #[derive(Clone)]
 pub(super) enum IngressCaller {
     Verified(Arc<Identity>),
-    /// The node requires no token and listens on loopback, as during development.
-    Local,
-    /// The node requires no token, and other machines may reach it.
+    /// The node requires no token. Loopback proves nothing, because a proxy on the same machine uses it too.
     Anonymous,
     /// The node requires tokens, and `admit_visitor` has allowed this request without one.
     Visitor,
@@ -44,7 +36,7 @@ impl IngressCaller {
     pub(super) fn identity(&self) -> Option<&Identity> {
         match self {
             Self::Verified(identity) => Some(identity),
-            Self::Local | Self::Anonymous | Self::Visitor => None,
+            Self::Anonymous | Self::Visitor => None,
         }
     }
 
@@ -63,12 +55,6 @@ impl IngressCaller {
         matches!(self, Self::Visitor)
     }
 
-    /// Returns whether the caller counts as local only because a proxy runs on this machine. Development servers are
-    /// such proxies, so the node reports them instead of refusing.
-    pub(super) fn is_local_proxy(&self, head: &Parts) -> bool {
-        matches!(self, Self::Local) && PROXY_HEADERS.iter().any(|name| head.headers.contains_key(*name))
-    }
-
     pub(super) fn requester(&self) -> Requester {
         Requester::new(self.identity())
     }
@@ -84,7 +70,7 @@ impl IngressCaller {
 
     pub(super) fn check_requirement(&self, requirement: Option<&Requirement>) -> Result<(), NotPermitted> {
         match (self, requirement) {
-            (Self::Local, _) | (_, None) => Ok(()),
+            (_, None) => Ok(()),
             (Self::Verified(identity), Some(requirement)) => requirement.check(identity),
             (Self::Visitor, Some(_)) => Err(NotPermitted("the handler requires a role or claim".to_owned())),
             (Self::Anonymous, Some(_)) => Err(NotPermitted(
@@ -123,8 +109,7 @@ impl IngressCaller {
     /// Returns whether the caller may call every handler with every key.
     fn is_unrestricted(&self, directory: &HandlerDirectory) -> bool {
         let has_all_targets = self.identity().is_none_or(|it| it.services.is_empty() && it.key_prefixes.is_empty());
-        let meets_requirements = matches!(self, Self::Local) || !directory.has_requirements;
-        has_all_targets && meets_requirements && !directory.has_authorize
+        has_all_targets && !directory.has_requirements && !directory.has_authorize
     }
 }
 
@@ -151,8 +136,7 @@ impl IngressState {
                 return Ok(self.verified(identity));
             }
         }
-        let is_local = self.is_loopback && head.extensions.get::<RemoteClient>().is_none();
-        Ok(if is_local { IngressCaller::Local } else { IngressCaller::Anonymous })
+        Ok(IngressCaller::Anonymous)
     }
 
     /// Returns the sender of a health check if it may use the ingress. It needs no quorum, so that probes do not time

@@ -67,13 +67,10 @@ impl IngressState {
         if directory.kind(&path.service).is_none() {
             return Err(IngressError::UnknownService(path.service.into_owned()));
         }
-        // The engine ignores `require` without an identity, which is safe only on loopback.
+        // The engine ignores `require` without an identity.
         if matches!(caller, IngressCaller::Anonymous) && self.has_requirement(&path) {
             let reason = "the index requires a role or claim, but this node verifies no tokens; set `auth.required`";
             return Err(NotPermitted(reason.to_owned()).into());
-        }
-        if caller.is_local_proxy(head) && self.has_requirement(&path) {
-            self.engine.cluster().note_open_proxy();
         }
         let query = parse_query(head, path)?;
         self.check_quotas(caller, &query.service, false)?;

@@ -93,9 +93,6 @@ impl IngressState {
             }
             _ => self.authenticate(head).await?,
         };
-        if directory.has_requirements && caller.is_local_proxy(head) {
-            self.engine.cluster().note_open_proxy();
-        }
         self.count_request(&caller)?;
         if let Err(PathError::UnknownService(service)) = &route {
             caller.check_service(service)?;

@@ -303,11 +303,9 @@ async fn access_rules_that_do_not_hold_everywhere_are_problems() {
     fake.report(2, |status| status.access_rules = guarded());
     assert!(texts(&fake.get("/cluster").await).is_empty());
     fake.report(2, |status| status.access_rules = Some(CallerRules::default()));
-    fake.report(3, |status| status.has_open_proxy = true);
     let text = texts(&fake.get("/cluster").await);
-    assert_eq!(text.len(), 2, "{text:?}");
-    assert!(text[0].starts_with("warning: a proxy forwards requests to n3"), "{text:?}");
-    assert!(text[1].starts_with("note: `require` or `authorize` differs between n1 and n2"), "{text:?}");
+    assert_eq!(text.len(), 1, "{text:?}");
+    assert!(text[0].starts_with("note: `require` or `authorize` differs between n1 and n2"), "{text:?}");
 }
 
 #[tokio::test]

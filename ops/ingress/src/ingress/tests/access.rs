@@ -262,14 +262,28 @@ async fn prefixes_and_required_roles_decide_calls() {
 }
 
 #[tokio::test]
-async fn requirement_without_tokens_passes_only_on_loopback() {
-    for (is_loopback, status) in [(true, 200), (false, 403)] {
-        let ingress = TestIngress::restricted(IngressSettings { is_loopback, ..settings() }, false).await;
-        assert_eq!(ingress.request_as("", "POST /Invoice/a/run", "").await.status, status);
-        assert_eq!(ingress.request_as("", "POST /Counter/a/add", "").await.status, 200);
-        let embedded = Request::post("/Invoice/b/run").body(String::new()).unwrap();
-        assert_eq!(ingress.service.clone().call(embedded).await.unwrap().status(), 403);
+async fn requirement_without_tokens_is_refused_on_loopback_by_every_route() {
+    let ingress = TestIngress::restricted(settings(), false).await;
+    let client =
+        abide_sdk::Client::new(Arc::new(abide_engine::client::LocalTransport::new(ingress.node.engine.clone())));
+    client.call_raw("Invoice", Some("a-1"), "run", &()).await.unwrap();
+    let id = InvocationId::workflow("Invoice", "a-1").to_string();
+
+    for (line, body, _) in REQUESTS {
+        let route = variant(line);
+        if ["Health", "Ready", "Live", "LiveToken", "Awakeable"].contains(&route.as_str()) {
+            continue;
+        }
+        let reply = ingress.request_as("", &line.replace("$id", &id), &body.replace("$id", &id)).await;
+        // A batch reports the refusal for each item.
+        assert_eq!(reply.status, if route == "Batch" { 200 } else { 403 }, "{line}: {reply:?}");
+        assert!(reply.body.contains("set `auth.required`"), "{line}: {reply:?}");
     }
+    assert_eq!(ingress.request_as("", "POST /Counter/a/add", "").await.status, 200);
+
+    let mut embedded = Request::post("/Invoice/b/run").body(String::new()).unwrap();
+    embedded.extensions_mut().insert(ConnectInfo(ingress.addr));
+    assert_eq!(ingress.service.clone().call(embedded).await.unwrap().status(), 403);
 }
 
 #[tokio::test]
@@ -287,15 +301,5 @@ async fn token_over_its_quota_is_refused_by_name_while_others_pass() {
         // This write also takes over the state, which frees the first token's bytes.
         assert_eq!(ingress.request_as(&other, "POST /Counter/k/add", "").await.status, 200);
         ingress.until_status(&token, "POST /Greeter/prioritized", 200).await;
-    }
-}
-
-#[tokio::test]
-async fn requirement_behind_a_local_proxy_passes_and_is_reported() {
-    let ingress = TestIngress::restricted(settings(), false).await;
-    for (header, is_reported) in [("x-other", false), ("x-forwarded-for", true)] {
-        let line = format!("POST /Invoice/{header}/run");
-        assert_eq!(request(ingress.addr, &line, &[(header, "192.0.2.1")], "").await.status, 200);
-        assert_eq!(ingress.node.engine.cluster().has_open_proxy(), is_reported);
     }
 }

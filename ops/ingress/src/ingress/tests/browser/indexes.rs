@@ -77,7 +77,6 @@ async fn query_with_ranges_and_cursors_returns_uncached_pages_and_counts() {
         let page = site.get(&format!("{BY_RANK}?gt=-1&lte=10"), &[("x-abide-read", mode)]).await.json();
         assert_eq!(keys(&page), ["c", "a"], "{mode}");
     }
-    assert_eq!(keys(&site.get(&format!("{BILLED}?eq=9&eq=%C3%A9+%26%00"), &[]).await.json()), ["c"]);
     assert_eq!(site.get(&format!("{BY_RANK}/count?gte=9"), &[]).await.body, r#"{"count":3,"exact":true}"#);
 }
 
@@ -157,19 +156,19 @@ async fn token_for_one_scope_queries_only_that_scope() {
 }
 
 #[tokio::test]
-async fn index_with_require_needs_the_claim_except_on_loopback_without_tokens() {
+async fn index_with_require_needs_the_claim_also_on_loopback() {
     let site = Site::restricted().await;
     let clerk = site.ingress.token("clerk", "invoke", json!({ "claims": ["billing"] })).await;
-    assert_eq!(site.query_as(&clerk, BILLED).await.status, 200);
+    assert_eq!(site.ingress.request_as(&clerk, "POST /Chore/c/assign", r#"["é &\u0000",9]"#).await.status, 200);
+    assert_eq!(keys(&site.query_as(&clerk, &format!("{BILLED}?eq=9&eq=%C3%A9+%26%00")).await.json()), ["c"]);
     assert_eq!(site.query_as(&site.admin, BILLED).await.json()["abide_code"], "AB0433");
 
-    let exposed = Site::start(IngressSettings { is_loopback: false, ..settings() }, &config::Config::default()).await;
+    let exposed = Site::open().await;
     assert_eq!(exposed.get(BY_RANK, &[]).await.status, 200);
     for headers in [&[][..], &[EVENTS]] {
         let reply = exposed.get(BILLED, headers).await;
         assert!(reply.status == 403 && reply.body.contains("auth.required"), "{reply:?}");
     }
-    assert_eq!(Site::open().await.get(BILLED, &[]).await.status, 200);
 }
 
 #[tokio::test]
