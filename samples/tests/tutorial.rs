@@ -66,7 +66,7 @@ fn crash_test_finds_double_charge() {
         || World::builder().bind::<mistaken::Card>().provide(mistaken::CardReader { file: file.clone() }).seed(1);
     let test = async |world: World| {
         let _ = std::fs::remove_file(&file);
-        world.client().call_raw("Card", None, "charge", &650).await.unwrap();
+        world.client().allow_private().call_raw("Card", None, "charge", &650).await.unwrap();
         assert_eq!(std::fs::read_to_string(&file).unwrap().lines().count(), 1, "charged more than once");
     };
     build().run(test);

@@ -123,6 +123,12 @@ impl PeerRules {
         !self.is_empty() && self.rules.read().contains(&CallerRule::function(subject))
     }
 
+    /// Refuses a subject that is private on other nodes.
+    pub fn check_public(&self, subject: RuleSubject<'_>) -> Result<(), Refusal> {
+        let rule = CallerRule::requirement(subject, RequiredRight::Inside(()));
+        if self.rules.read().contains(&rule) { Err(Refusal::code_elsewhere("private")) } else { Ok(()) }
+    }
+
     /// Refuses an outside caller unless its headers show the rights that other nodes require.
     pub fn check_rights(&self, subject: RuleSubject<'_>, headers: &[Header]) -> Result<(), Refusal> {
         if self.is_empty() {

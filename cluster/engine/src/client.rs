@@ -1,7 +1,7 @@
 //! The client inside the process: typed clients of the SDK over the engine, without HTTP.
 
+mod access;
 mod batch;
-mod private;
 mod query;
 
 use std::future::ready;
@@ -9,10 +9,9 @@ use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use abide_api::Identity;
 use abide_host::Refusal;
 use abide_model::authorization::AccessOperation;
-use abide_model::command::{Outcome, OutcomeKind, Target};
+use abide_model::command::{Outcome, OutcomeKind};
 use abide_model::effect::Answer;
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::index::IndexQuery;
@@ -24,45 +23,29 @@ use abide_sdk::client::{
 use bytes::Bytes;
 use futures_util::stream;
 
-pub use self::private::with_url_values;
-use crate::engine::{Delivery, Engine, Order, QueryCaller, Requester, Subscription};
+pub(crate) use self::access::ClientRights;
+use crate::engine::{Delivery, Engine, Order, QueryCaller, Subscription};
 use crate::request::client_error::refused;
 use crate::request::{EngineError, InvokeRequest, permission};
 
 #[derive(Clone)]
 pub struct LocalTransport {
     engine: Engine,
-    /// The caller that this client acts as. Without one, it is trusted. Each typed request clones the transport.
-    pub(crate) caller: Option<Arc<Identity>>,
-    /// The handlers that the program's code names in the requests.
-    pub(crate) typed: TypedHandlers,
+    pub(crate) rights: ClientRights,
 }
 
 impl LocalTransport {
     #[must_use]
     pub fn new(engine: Engine) -> Self {
-        Self { engine, caller: None, typed: TypedHandlers::default() }
+        Self { engine, rights: ClientRights::default() }
     }
 
-    /// Refuses a private handler, and a caller that lacks the role or claim that the ingress would require.
-    fn check_requirement(&self, request: &OutgoingRequest) -> Result<(), TransportError> {
-        self.check_private(request)?;
-        let Some(caller) = &self.caller else { return Ok(()) };
-        let OutgoingRequest { service, handler, input, .. } = request;
-        permission::check_role(caller)
-            .and_then(|()| permission::check_request(caller, self.engine.registry(), service, handler, input))
-            .map_err(|refusal| TransportError::Rejected { code: 403, message: refusal.0 })
+    fn with_rights(&self, rights: ClientRights) -> Arc<dyn Transport> {
+        Arc::new(Self { engine: self.engine.clone(), rights })
     }
 
     async fn stored_id(&self, id: InvocationId) -> Result<InvocationId, TransportError> {
         self.engine.imports().stored_id(id).await.map_err(|error| refused(Some(id), error))
-    }
-
-    /// Returns the target of an invocation and the caller to check against it, or `None` for a trusted client.
-    async fn checked_target(&self, id: InvocationId) -> Result<Option<(Target, Requester)>, EngineError> {
-        let Some(caller) = &self.caller else { return Ok(None) };
-        let target = self.engine.inspection().target(id).await?.ok_or(EngineError::NotFound(id))?;
-        Ok(Some((target, Requester::vouched(caller))))
     }
 
     async fn authorize(&self, id: InvocationId, operation: AccessOperation) -> Result<(), TransportError> {
@@ -72,7 +55,8 @@ impl LocalTransport {
     }
 
     fn query_caller(&self) -> QueryCaller {
-        self.caller.as_deref().map_or(QueryCaller::Trusted, |identity| QueryCaller::Outside(Some(identity.clone())))
+        let caller = self.rights.caller.as_deref();
+        caller.map_or(QueryCaller::Trusted, |identity| QueryCaller::Outside(Some(identity.clone())))
     }
 
     /// Yields the results of a watch. `prepare` runs whenever the reader asks for the next one.
@@ -81,7 +65,7 @@ impl LocalTransport {
         request: OutgoingRequest,
         prepare: impl Fn(&mut Subscription) + Send + 'static,
     ) -> BoxStream<Result<Bytes, TransportError>> {
-        if let Err(refusal) = self.check_requirement(&request) {
+        if let Err(refusal) = self.check_request(&request) {
             return Box::pin(stream::iter([Err(refusal)]));
         }
         let subscription = match self.engine.watch(self.untraced(request)) {
@@ -121,7 +105,7 @@ impl LocalTransport {
     fn untraced(&self, mut request: OutgoingRequest) -> InvokeRequest {
         // A web application may forward the headers of its own clients.
         caller::remove(&mut request.headers);
-        if let Some(identity) = &self.caller {
+        if let Some(identity) = &self.rights.caller {
             permission::add_caller(&mut request.headers, identity);
         }
         let execute_at = match request.start {
@@ -146,7 +130,7 @@ impl LocalTransport {
 
 impl Transport for LocalTransport {
     fn call(&self, request: OutgoingRequest) -> BoxFuture<'_, Result<Bytes, TransportError>> {
-        if let Err(refusal) = self.check_requirement(&request) {
+        if let Err(refusal) = self.check_request(&request) {
             return Box::pin(ready(Err(refusal)));
         }
         let starts = self.engine.follower_starts().before(slice::from_ref(&request));
@@ -159,7 +143,7 @@ impl Transport for LocalTransport {
     }
 
     fn send(&self, request: OutgoingRequest) -> BoxFuture<'_, Result<Accepted, TransportError>> {
-        if let Err(refusal) = self.check_requirement(&request) {
+        if let Err(refusal) = self.check_request(&request) {
             return Box::pin(ready(Err(refusal)));
         }
         let starts = self.engine.follower_starts().before(slice::from_ref(&request));
@@ -224,11 +208,8 @@ impl Transport for LocalTransport {
             let id = self.stored_id(awakeable.invocation).await?;
             let awakeable = AwakeableId { invocation: id, ..awakeable };
             let completed = async {
-                if let Some((target, requester)) = self.checked_target(id).await? {
-                    self.engine
-                        .authorizer()
-                        .check(&target, &requester.with_awakeable(), AccessOperation::Signal)
-                        .await?;
+                if let Some((target, requester)) = self.checked_awakeable(id).await? {
+                    self.engine.authorizer().check(&target, &requester, AccessOperation::Signal).await?;
                 }
                 self.engine.complete_awakeable(awakeable, result).await
             };
@@ -262,16 +243,19 @@ impl Transport for LocalTransport {
     }
 
     fn identity_hash(&self) -> Option<u64> {
-        self.caller.as_deref().map(permission::identity_hash)
+        self.rights.identity_hash()
     }
 
     fn acting_as(&self, name: &str, claims: &[&str]) -> Result<Arc<dyn Transport>, TransportError> {
-        let caller = Some(Arc::new(permission::vouched_identity(name, claims)));
-        Ok(Arc::new(Self { caller, ..Self::new(self.engine.clone()) }))
+        Ok(self.with_rights(ClientRights::of_caller(name, claims)))
+    }
+
+    fn allow_private(&self) -> Option<Arc<dyn Transport>> {
+        Some(self.with_rights(ClientRights { allows_private: true, ..self.rights.clone() }))
     }
 
     fn for_typed_requests(&self, typed: TypedHandlers) -> Option<Arc<dyn Transport>> {
-        Some(Arc::new(Self { typed, ..self.clone() }))
+        Some(self.with_rights(ClientRights { typed, ..self.rights.clone() }))
     }
 
     fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {

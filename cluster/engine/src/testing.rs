@@ -70,6 +70,7 @@ use run::{BoxedTest, Failed, RunResult};
 use shared::Shared;
 use transport::WorldTransport;
 
+use crate::client::ClientRights;
 use crate::clock;
 use crate::engine::{Engine, Order};
 use crate::request::Retention;
@@ -366,7 +367,8 @@ impl World {
     }
 
     fn client_of(&self, caller: Option<Identity>) -> Client {
-        Client::new(Arc::new(WorldTransport::new(&self.inner.shared, caller.map(Arc::new))))
+        let rights = ClientRights { caller: caller.map(Arc::new), ..ClientRights::default() };
+        Client::new(Arc::new(WorldTransport::new(&self.inner.shared, rights)))
     }
 
     /// Advances virtual time by `span` and runs all work that becomes due, in order. The resolution is 1 ms.

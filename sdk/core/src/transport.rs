@@ -192,7 +192,13 @@ pub trait Transport: Send + Sync + 'static {
         Err(TransportError::Unsupported { what: "acting as a caller", instead: "send that caller's token" })
     }
 
-    /// Returns a hash of the credentials, or `None` for a trusted client. The parts of a transaction must agree on it.
+    /// Returns the transport for [`crate::Client::allow_private`], if it differs from this one.
+    #[doc(hidden)]
+    fn allow_private(&self) -> Option<Arc<dyn Transport>> {
+        None
+    }
+
+    /// Returns a hash of the permissions, or `None` for a trusted client. The parts of a transaction must agree on it.
     #[doc(hidden)]
     fn identity_hash(&self) -> Option<u64> {
         None

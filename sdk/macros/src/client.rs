@@ -52,8 +52,7 @@ fn mentions_c(handler: &HandlerMethod) -> bool {
 
 fn method(handler: &HandlerMethod, caller: &TokenStream) -> TokenStream {
     let support = quote!(::abide::__private::macro_support);
-    let HandlerMethod { ident, name, docs, entity, signature, options, conditions, .. } = handler;
-    let is_marked_private = options.private;
+    let HandlerMethod { ident, name, docs, entity, signature, conditions, .. } = handler;
     // No local variables: they could shadow the parameter.
     let request = quote! {
         #support::typed_request(
@@ -62,7 +61,6 @@ fn method(handler: &HandlerMethod, caller: &TokenStream) -> TokenStream {
             &#support::TypedHandler {
                 service: <#entity as #support::Entity>::NAME,
                 handler: #name,
-                is_marked_private: #is_marked_private,
             },
         )
     };

@@ -55,7 +55,7 @@ use proc_macro::TokenStream;
 /// | `name = "…"` | the service name, by default the struct's name |
 /// | `was = "Basket"`, `was = ["Basket", "Cart"]` | the earlier names of a renamed type, with the first one first; see below |
 /// | `version = 2` | a number or string that pins flows to the code they started on; without it they continue on the current code |
-/// | `private` | the ingress does not serve it, but handlers and the in-process client can call it; for one handler: `#[handler(private)]` |
+/// | `private` | the ingress does not serve it, but handlers and typed requests of the trusted client can call it; for one handler: `#[handler(private)]` |
 /// | `own_default` | do not derive `Default`; needed if your `impl` is in another module, behind `#[cfg]`, or written by a macro |
 /// | `migrate = path`, `removed = ["field"]` | see below |
 /// | `index(by_status(status, placed_at))` | an index on one to four fields; see below |

@@ -17,7 +17,7 @@ impl LocalTransport {
         self.engine.follower_starts().wait(&requests).await;
         let mut items = Vec::with_capacity(requests.len());
         let admit = |request| {
-            self.check_requirement(&request)?;
+            self.check_request(&request)?;
             items.push(ItemRequest { invoke: self.request(request), retry_age: None });
             Ok(())
         };

@@ -181,6 +181,19 @@ impl Authorizer {
         Ok(self.check_peer_rights(service, handler, &requester)?)
     }
 
+    /// Refuses a handler that is private on other nodes, as during a deploy.
+    pub(crate) fn check_public_elsewhere(&self, service: &str, handler: &str) -> Result<(), Refusal> {
+        let rules = self.router.host().cluster_rules().peer_rules();
+        if !rules.is_empty()
+            && let Ok((code, handler)) = self.registry.handler(service, handler)
+        {
+            let service = code.descriptor();
+            rules
+                .check_public(RuleSubject::Handler { service: &service.name, name: &service.handlers[handler].name })?;
+        }
+        Ok(())
+    }
+
     fn check_peer_rights(&self, service: &str, handler: &str, requester: &Requester) -> Result<(), Refusal> {
         let rules = self.router.host().cluster_rules().peer_rules();
         if !rules.is_empty()

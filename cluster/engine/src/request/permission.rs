@@ -1,7 +1,5 @@
 //! Decides which handlers and keys an identity may call.
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-
 use abide_api::{Identity, Role};
 use abide_model::protocol::caller;
 use abide_model::protocol::{Failure, Header};
@@ -80,11 +78,6 @@ pub fn vouched_identity(name: &str, claims: &[&str]) -> Identity {
         services: Vec::new(),
         key_prefixes: Vec::new(),
     }
-}
-
-/// Hashes the fields in which the identities of in-process clients differ.
-pub(crate) fn identity_hash(identity: &Identity) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one((&identity.name, identity.role.as_str(), &identity.claims))
 }
 
 /// Checks the requirement of a handler. A handler that is missing from `registry` has none.

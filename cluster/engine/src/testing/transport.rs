@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
 
-use abide_api::Identity;
 use abide_model::command::{Access, Form};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::index::IndexQuery;
@@ -19,18 +18,20 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 
 use super::shared::Shared;
-use crate::client::LocalTransport;
-use crate::request::permission;
+use crate::client::{ClientRights, LocalTransport};
 
 pub(super) struct WorldTransport {
     shared: Arc<Shared>,
-    caller: Option<Arc<Identity>>,
-    typed: TypedHandlers,
+    rights: ClientRights,
 }
 
 impl WorldTransport {
-    pub(super) fn new(shared: &Arc<Shared>, caller: Option<Arc<Identity>>) -> Self {
-        Self { shared: Arc::clone(shared), caller, typed: TypedHandlers::default() }
+    pub(super) fn new(shared: &Arc<Shared>, rights: ClientRights) -> Self {
+        Self { shared: Arc::clone(shared), rights }
+    }
+
+    fn with_rights(&self, rights: ClientRights) -> Arc<dyn Transport> {
+        Arc::new(Self::new(&self.shared, rights))
     }
 
     /// Adds an idempotency key, unless the request has one, only reads, or runs a workflow. Returns whether it added
@@ -79,7 +80,7 @@ impl WorldTransport {
 
     async fn is_known(&self, id: InvocationId) -> Result<bool, TransportError> {
         // The test did not request this result, so the caller's permissions do not apply.
-        let trusted = Self::new(&self.shared, None);
+        let trusted = Self::new(&self.shared, ClientRights::default());
         match trusted.ask(|transport| transport.output(id)).await {
             Ok(_) | Err(TransportError::Failure(_)) => Ok(true),
             Err(TransportError::NotFound { .. }) => Ok(false),
@@ -99,8 +100,7 @@ impl WorldTransport {
             let Some(mut transport) = self.shared.transport() else {
                 return Err(TransportError::Overloaded { message: "the world has ended".into(), retry_after: None });
             };
-            transport.caller.clone_from(&self.caller);
-            transport.typed.clone_from(&self.typed);
+            transport.rights.clone_from(&self.rights);
             let mut answer = ask(&transport);
             let answer = poll_fn(|cx| {
                 let polled = answer.as_mut().poll(cx);
@@ -126,15 +126,13 @@ impl WorldTransport {
         subscribe: impl Fn(&LocalTransport) -> BoxStream<Result<Bytes, TransportError>> + Send + 'static,
     ) -> BoxStream<Result<Bytes, TransportError>> {
         let shared = Arc::clone(&self.shared);
-        let caller = self.caller.clone();
-        let typed = self.typed.clone();
+        let rights = self.rights.clone();
         let mut current = None;
         Box::pin(stream::poll_fn(move |cx| {
             let incarnation = shared.incarnation();
             if current.as_ref().is_none_or(|(subscribed, _)| *subscribed != incarnation) {
                 let Some(mut transport) = shared.transport() else { return Poll::Ready(None) };
-                transport.caller.clone_from(&caller);
-                transport.typed.clone_from(&typed);
+                transport.rights.clone_from(&rights);
                 current = Some((incarnation, subscribe(&transport)));
             }
             let polled = current.as_mut().map_or(Poll::Ready(None), |(_, results)| results.poll_next_unpin(cx));
@@ -206,15 +204,19 @@ impl Transport for WorldTransport {
     }
 
     fn identity_hash(&self) -> Option<u64> {
-        self.caller.as_deref().map(permission::identity_hash)
+        self.rights.identity_hash()
     }
 
     fn acting_as(&self, name: &str, claims: &[&str]) -> Result<Arc<dyn Transport>, TransportError> {
-        Ok(Arc::new(Self::new(&self.shared, Some(Arc::new(permission::vouched_identity(name, claims))))))
+        Ok(self.with_rights(ClientRights::of_caller(name, claims)))
+    }
+
+    fn allow_private(&self) -> Option<Arc<dyn Transport>> {
+        Some(self.with_rights(ClientRights { allows_private: true, ..self.rights.clone() }))
     }
 
     fn for_typed_requests(&self, typed: TypedHandlers) -> Option<Arc<dyn Transport>> {
-        Some(Arc::new(Self { typed, ..Self::new(&self.shared, self.caller.clone()) }))
+        Some(self.with_rights(ClientRights { typed, ..self.rights.clone() }))
     }
 
     fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {

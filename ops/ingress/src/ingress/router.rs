@@ -3,8 +3,6 @@
 //! The ingress keeps `/restate/…` and the paths of services, so no route of the program can shadow a handler. The
 //! router has the listener's limits and its origin policy, but no check of tokens.
 
-mod url_values;
-
 use std::net::{IpAddr, SocketAddr};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -92,7 +90,6 @@ pub(super) struct ProgramRouter {
 
 impl ProgramRouter {
     pub(super) fn new(router: Router, activity: &Activity) -> Self {
-        let router = router.layer(axum::middleware::from_fn(url_values::track));
         let without_fallback = router.clone().fallback(|| std::future::ready(Extension(Unmatched)));
         Self {
             // `with_state` turns the handlers into services once, instead of for each request.

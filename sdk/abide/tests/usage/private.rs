@@ -2,16 +2,10 @@
 
 use abide::prelude::*;
 use abide::testing::World;
-use abide::{Config, Log, Registry, RouterContext, Running, Server};
-use axum::Router;
+use abide::{Config, Log, Registry, Running, Server};
 use axum::body::Body;
-use axum::extract::{Path, State};
-use axum::http::Uri;
-use axum::routing::get;
 use serde_json::json;
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tower::ServiceExt as _;
 
 use crate::assert_fails;
@@ -60,6 +54,27 @@ impl Audit {
     }
 }
 
+#[workflow(require = "billing")]
+struct Refund {}
+
+#[handlers]
+impl Refund {
+    async fn run(&mut self, cx: &mut Flow) -> Result<u32, Terminal> {
+        cx.signal("code").await
+    }
+
+    #[handler(private)]
+    async fn confirm(&self, cx: &mut Flow) -> Result<u32, Terminal> {
+        let (id, code) = cx.awakeable();
+        cx.promise::<String>("id").resolve(&id.to_string()).await?;
+        code.await
+    }
+
+    async fn awakeable_id(&self, cx: &mut Flow) -> Result<String, Terminal> {
+        cx.promise("id").await
+    }
+}
+
 #[object(private)]
 struct Tray {
     items: Log<u32>,
@@ -74,9 +89,6 @@ impl Tray {
     fn items(&self, _cx: &Read) -> &Log<u32> {
         &self.items
     }
-
-    #[handler(private)]
-    fn mark(&mut self, _cx: &mut Turn) {}
 }
 
 fn registry() -> Registry {
@@ -100,95 +112,42 @@ fn typed_request_of_trusted_client_reaches_private_handler() {
     });
 }
 
-/// Released programs have no other way to call a private handler from `main` or a route.
-#[test]
-fn untyped_request_outside_of_a_route_reaches_private_handler() {
-    Trio::run(registry(), async |trio| {
-        let trusted = trio.client(2).await;
-        let ada = trusted.acting_as("ada", &[]).unwrap();
-        assert_eq!(trusted.call_raw("Safe", Some("a"), "deposit", &1).await, Ok(json!(1)));
-        assert_eq!(ada.call_raw("Safe", Some("a"), "put", &1).await, Ok(json!(2)));
-    });
+async fn assert_raw_names_are_kept_out(client: Client) {
+    let raw = |service, handler| client.call_raw(service, Some("a"), handler, &1);
+    for (service, handler) in [("Safe", "deposit"), ("Safe", "put"), ("Tray", "add")] {
+        assert_fails(raw(service, handler).await, NOT_PUBLIC);
+        assert_fails(raw(service, handler).send().await, NOT_PUBLIC);
+    }
+    let parts = json!([{ "service": "Safe", "key": "a", "handler": "deposit", "input": 1 },
+                       { "service": "Safe", "key": "b", "handler": "knock" }]);
+    assert_fails(client.call_raw("abide.transaction", None, "run", &parts).await, NOT_PUBLIC);
+
+    // Neither a typed neighbour nor the client of a batch lends its access.
+    let typed = || client.object::<Safe>("b").deposit(0);
+    assert_fails(client.batch((typed(), raw("Safe", "deposit"))).await.1, NOT_PUBLIC);
+    assert_fails(client.transaction((typed(), raw("Safe", "deposit"))).await, NOT_PUBLIC);
+    let allowed = client.allow_private();
+    assert_fails(allowed.batch(vec![raw("Safe", "deposit")]).await.remove(0), "another caller");
+
+    assert_eq!(allowed.call_raw("Safe", Some("a"), "deposit", &1).await, Ok(json!(1)));
+    let ada = allowed.acting_as("ada", &[]).unwrap();
+    assert_fails(ada.call_raw("Safe", Some("a"), "deposit", &1).await, NOT_PUBLIC);
 }
 
-fn routes(node: &RouterContext) -> Router {
-    async fn call(client: Client, service: &str, handler: &str) -> String {
-        format!("{:?}", client.call_raw(service, Some("a"), handler, &1).await)
-    }
-    let by_name = async |State(client), Path(name): Path<String>| call(client, "Safe", &name).await;
-    let by_type = async |State(client), Path(name): Path<String>| call(client, &name, "add").await;
-    let by_query = async |State(client), uri: Uri| call(client, "Safe", &uri.query().unwrap()["do=".len()..]).await;
-    let by_rest = async |State(client), Path(rest): Path<String>| {
-        let (service, handler) = rest.split_once('/').unwrap();
-        call(client, service, handler).await
-    };
-    let as_caller = async |State(client): State<Client>, Path(name): Path<String>| {
-        call(client.acting_as("ada", &[]).unwrap(), "Safe", &name).await
-    };
-    // A typed neighbour lends no access.
-    let in_batch = async |State(client): State<Client>, Path(name): Path<String>| {
-        let items = (client.object::<Safe>("a").deposit(0), client.call_raw("Safe", Some("a"), &name, &1));
-        format!("{:?}", client.batch(items).await.1)
-    };
-    let in_transaction = async |State(client): State<Client>, Path(name): Path<String>| {
-        let parts = (client.object::<Safe>("b").deposit(0), client.call_raw("Safe", Some("a"), &name, &1));
-        format!("{:?}", client.transaction(parts).await)
-    };
-    let typed = async |State(client): State<Client>| format!("{:?}", client.object::<Safe>("a").deposit(1).await);
-    Router::new()
-        .route("/name/{name}", get(by_name))
-        .route("/type/{name}", get(by_type))
-        .route("/query", get(by_query))
-        .route("/rest/{*rest}", get(by_rest))
-        .route("/caller/{name}", get(as_caller))
-        .route("/batch/{name}", get(in_batch))
-        .route("/transaction/{name}", get(in_transaction))
-        .nest("/nested", Router::new().route("/{name}", get(by_name)))
-        .route("/fixed/deposit", get(async |State(client)| call(client, "Safe", "deposit").await))
-        .route("/typed/{key}", get(typed))
-        .with_state(node.client())
+#[test]
+fn untyped_request_on_a_node_reaches_private_handler_only_if_allowed() {
+    Trio::run(registry(), async |trio| assert_raw_names_are_kept_out(trio.client(2).await).await);
+}
+
+#[abide::test(bind(Safe, Tray))]
+async fn untyped_request_in_a_world_reaches_private_handler_only_if_allowed(world: World) {
+    assert_raw_names_are_kept_out(world.client()).await;
 }
 
 async fn start(dir: &TempDir) -> Running {
     let mut config = Config { data: dir.path().join("data"), partitions: 1, ..Config::default() };
     [config.ingress.addr, config.admin.addr, config.peer.addr] = ["127.0.0.1:0".parse().unwrap(); 3];
-    Server::builder().bind::<Safe>().bind::<Tray>().router(routes).config(config).start().await.unwrap()
-}
-
-async fn fetch(node: &Running, path: &str) -> String {
-    let mut stream = TcpStream::connect(node.ingress()).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await.unwrap();
-    response
-}
-
-#[tokio::test]
-async fn private_handler_named_by_a_url_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let node = start(&dir).await;
-    for path in [
-        "/name/deposit",
-        "/name/put",
-        "/name/%64eposit",
-        "/type/Tray",
-        "/query?do=deposit",
-        "/rest/Safe/deposit",
-        "/caller/deposit",
-        "/batch/deposit",
-        "/transaction/deposit",
-        "/nested/deposit",
-    ] {
-        let response = fetch(&node, path).await;
-        assert!(response.contains(NOT_PUBLIC), "{path}: {response}");
-    }
-    assert_eq!(node.client().object::<Safe>("a").coins().await, Ok(0));
-
-    // The program itself names the handler here, although the URL has the same word.
-    assert!(fetch(&node, "/fixed/deposit").await.ends_with("Ok(Number(1))"));
-    assert!(fetch(&node, "/typed/deposit").await.ends_with("Ok(2)"));
-    node.stop().await;
+    Server::builder().bind::<Safe>().bind::<Tray>().config(config).start().await.unwrap()
 }
 
 async fn assert_caller_is_kept_out(client: Client) {
@@ -198,7 +157,8 @@ async fn assert_caller_is_kept_out(client: Client) {
     assert_fails(a.deposit(1).send().await, NOT_PUBLIC);
     assert_fails(a.coins().watch().next().await.unwrap(), NOT_PUBLIC);
     assert_fails(a.deposits(0).follow().next().await.unwrap(), NOT_PUBLIC);
-    assert_fails(ada.object::<Tray>("a").mark().await, NOT_PUBLIC);
+    assert_fails(ada.object::<Tray>("a").add(1).await, NOT_PUBLIC);
+    assert_fails(ada.call_raw("Safe", Some("a"), "deposit", &1).await, NOT_PUBLIC);
     assert_fails(ada.batch((b.knock(), a.deposit(1))).await.1, NOT_PUBLIC);
     assert_fails(ada.transaction((b.knock(), a.deposit(1))).await, NOT_PUBLIC);
     assert_fails(client.batch(vec![a.deposit(1)]).await.remove(0), "another caller");
@@ -217,7 +177,6 @@ async fn typed_request_of_a_caller_in_a_world_reaches_no_private_handler(world: 
     assert_caller_is_kept_out(world.client()).await;
 }
 
-/// All of these requests but `follow` worked in 0.1.15.
 async fn assert_private_types_are_reached(client: Client) {
     let [a, b] = ["a", "b"].map(|key| client.object::<Tray>(key));
     assert_eq!(a.add(1).await, Ok(()));
@@ -238,9 +197,9 @@ async fn assert_private_types_are_reached(client: Client) {
 }
 
 #[test]
-fn typed_request_of_a_caller_on_a_node_reaches_private_type() {
+fn allowed_caller_on_a_node_reaches_private_type() {
     Trio::run(registry(), async |trio| {
-        assert_private_types_are_reached(trio.client(2).await.acting_as("ada", &[]).unwrap()).await;
+        assert_private_types_are_reached(trio.client(2).await.acting_as("ada", &[]).unwrap().allow_private()).await;
     });
 }
 
@@ -250,8 +209,50 @@ fn typed_request_of_trusted_client_reaches_private_type() {
 }
 
 #[abide::test(bind(Safe, Audit, Tray))]
-async fn typed_request_of_a_caller_in_a_world_reaches_private_type(world: World) {
-    assert_private_types_are_reached(world.client_as("ada", &[])).await;
+async fn allowed_caller_in_a_world_reaches_private_type(world: World) {
+    assert_private_types_are_reached(world.client_as("ada", &[]).allow_private()).await;
+}
+
+/// Returns the status of each request that names an invocation by its id.
+async fn statuses_by_id(client: &Client, id: InvocationId) -> [u16; 5] {
+    let invocation = client.invocation(id);
+    [
+        invocation.output::<u32>().await.map_or_else(|error| error.code(), |_| 200),
+        invocation.signal("code", &1).await.map_or_else(|error| error.code(), |()| 200),
+        invocation.attach::<u32>().await.map_or_else(|error| error.code(), |_| 200),
+        invocation.cancel().await.map_or_else(|error| error.code(), |()| 200),
+        invocation.kill().await.map_or_else(|error| error.code(), |()| 200),
+    ]
+}
+
+#[abide::test(bind(Safe, Audit, Refund))]
+async fn request_of_a_caller_by_id_obeys_private_and_require(world: World) {
+    let trusted = world.client();
+    let ada = world.client_as("ada", &[]);
+
+    let audit = trusted.workflow::<Audit>("a").run().send().await.unwrap().id;
+    assert_eq!(statuses_by_id(&ada, audit).await, [404; 5]);
+    assert_eq!(trusted.invocation(audit).output::<u32>().await, Ok(None));
+
+    let [a, b] = ["a", "b"].map(|key| trusted.object::<Safe>(key));
+    for sent in [trusted.transaction((a.knock(), b.deposit(1))), trusted.transaction((b.knock(), a.deposit(1)))] {
+        assert_eq!(statuses_by_id(&ada, sent.send().await.unwrap().id).await, [404; 5]);
+    }
+
+    let refund = trusted.workflow::<Refund>("a").run().send().await.unwrap().id;
+    assert_eq!(statuses_by_id(&ada, refund).await, [403; 5]);
+    assert_eq!(statuses_by_id(&ada.allow_private(), refund).await, [403; 5]);
+    assert_eq!(trusted.invocation(refund).output::<u32>().await, Ok(None));
+    assert_eq!(statuses_by_id(&world.client_as("cy", &["billing"]), refund).await, [200; 5]);
+}
+
+#[abide::test(bind(Refund))]
+async fn caller_with_the_id_of_a_native_awakeable_completes_it(world: World) {
+    let refund = world.client().workflow::<Refund>("a");
+    let sent = refund.confirm().send().await.unwrap();
+    let id = world.client().workflow::<Refund>("a").awakeable_id().await.unwrap();
+    world.client_as("ada", &[]).awakeable(id.parse().unwrap()).resolve(&7).await.unwrap();
+    assert_eq!(world.client().invocation(sent.id).attach::<u32>().await, Ok(7));
 }
 
 #[tokio::test]

@@ -21,8 +21,8 @@ use crate::wire;
 ///
 /// `Running::client` and `World::client` return one. Other processes pass an `HttpTransport` to [`Client::new`].
 ///
-/// The client inside a node's process is trusted, so it also reaches `private` handlers. Over HTTP, such a request
-/// fails with code 400. [`Client::acting_as`] has its own rule.
+/// The client inside a node's process is trusted, so its typed requests also reach `private` handlers. Those of
+/// [`Client::call_raw`], of [`Client::acting_as`] and of a client over HTTP fail there with code 400.
 ///
 /// ```no_run,standalone_crate
 /// # extern crate abide_sdk as abide;
@@ -60,12 +60,11 @@ impl Client {
         Self { transport }
     }
 
-    /// Returns a client whose requests have the verified caller `name`. The options `require` and `authorize` apply to
-    /// them. The caller has the role `invoke` and these `claims`.
+    /// Returns a client that reaches what the ingress serves to the verified caller `name`. That caller has the role
+    /// `invoke` and these `claims`. The program vouches for it, so authenticate the user first.
     ///
-    /// The program vouches for the caller, so it must authenticate its user first. A typed request for a handler with
-    /// `#[handler(private)]` fails with code 400. The other handlers of a `private` type stay reachable, and only
-    /// `authorize` guards an invocation that the caller names by its id.
+    /// The options `private`, `require` and `authorize` apply to all its requests, including those that name an
+    /// invocation by its id.
     ///
     /// # Errors
     /// [`TransportError::Unsupported`] for a client over HTTP, and [`TransportError::Rejected`] for an empty name.
@@ -74,6 +73,23 @@ impl Client {
             return Err(TransportError::Rejected { code: 400, message: "a caller's name may not be empty".to_owned() });
         }
         self.transport.acting_as(name, claims).map(Self::new)
+    }
+
+    /// Returns a client whose requests all reach `private` handlers. Never let a user choose its names or ids.
+    ///
+    /// A client that [acts as a caller](Client::acting_as) stays subject to `require` and `authorize`. A client over
+    /// HTTP gains nothing, because the ingress serves no private handler.
+    ///
+    /// ```no_run,standalone_crate
+    /// # extern crate abide_sdk as abide;
+    /// # async fn close(client: abide::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// client.allow_private().call_raw("Ledger", Some("2027"), "close", &()).await?;
+    /// # Ok(()) }
+    /// # fn main() {}
+    /// ```
+    #[must_use]
+    pub fn allow_private(&self) -> Self {
+        self.transport.allow_private().map_or_else(|| self.clone(), Self::new)
     }
 
     /// Returns a client for the object `T` with this key.
@@ -109,9 +125,8 @@ impl Client {
 
     /// Builds an untyped request, for a service that is not known at compile time.
     ///
-    /// Inside a node's process it reaches private handlers, so do not let users choose the names. The request fails
-    /// with code 400 if a route of the node's router passes such a name from a path parameter or the query. The node
-    /// does not recognise names that arrive in any other way, or in a task that the route has spawned.
+    /// The names may come from a user, so the request fails with code 400 for a private handler. To call one, use a
+    /// typed request or [`Client::allow_private`].
     pub fn call_raw(
         &self,
         service: &str,

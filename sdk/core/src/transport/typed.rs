@@ -11,8 +11,6 @@ pub struct TypedHandler {
     pub service: &'static str,
     /// Its own name.
     pub handler: &'static str,
-    /// Whether it has `#[handler(private)]`. The option of its type does not count.
-    pub is_marked_private: bool,
 }
 
 impl TypedHandler {
@@ -34,9 +32,9 @@ impl TypedHandlers {
         self.0.is_empty()
     }
 
-    /// Returns the handler with exactly these names.
+    /// Returns whether a handler has exactly these names.
     #[must_use]
-    pub fn find(&self, service: &str, handler: &str) -> Option<&TypedHandler> {
-        self.0.iter().find(|typed| typed.has_names(service, handler))
+    pub fn contains(&self, service: &str, handler: &str) -> bool {
+        self.0.iter().any(|typed| typed.has_names(service, handler))
     }
 }

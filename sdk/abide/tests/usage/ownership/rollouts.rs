@@ -159,7 +159,8 @@ fn new_private_and_removed_anonymous_hold_on_old_nodes() {
             assert_eq!(engine.authorizer().check(&target, &requester, AccessOperation::Signal).await.is_ok(), passes);
         }
         let bob = trio.client(2).await.acting_as("bob", &[]).unwrap();
-        assert_eq!(bob.object::<Purse>("1").coins().await.unwrap(), 0);
+        assert_fails(bob.object::<Purse>("1").coins().await, ELSEWHERE);
+        assert_eq!(bob.allow_private().object::<Purse>("1").coins().await.unwrap(), 0);
         assert_fails(bob.find(Purse::by_coins().range(0..)).await, ELSEWHERE);
     });
 }
