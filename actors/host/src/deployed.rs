@@ -128,8 +128,10 @@ impl<P: Port> DeployedTurn<P> {
             (None, _) | (Some(Next::RetryAfter(_)), Next::Pause(_) | Next::Fail(_)) => policy,
             (Some(requested), _) => requested,
         };
-        let is_final = matches!(next, Next::Fail(_));
-        let fault = AttemptFault::error(if is_final { for_caller(failed.failure) } else { failed.failure });
+        let fault = match next {
+            Next::Fail(_) => AttemptFault::error(for_caller(failed.failure)).of_last_attempt(),
+            Next::RetryAfter(_) | Next::Pause(_) => AttemptFault::error(failed.failure),
+        };
         let target = format_args!("{}/{}", work.target.service, work.target.handler);
         if failures == 10_u32.pow(failures.ilog10())
             && let Some(omitted) = self.env.settings.containment.warnings().admit(target.to_string(), self.env.now())

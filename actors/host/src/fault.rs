@@ -1,6 +1,7 @@
 //! The causes of failed attempts.
 
 use abide_model::command::{Next, Target};
+use abide_model::concealment::{LAST_ATTEMPT_PREFIX, PANIC_PREFIX};
 use abide_model::error::{HANDLER_PANIC, NO_CODE, STATE_MISMATCH};
 use abide_model::limits;
 use abide_model::protocol::{Failure, Metadata, PLACE_METADATA};
@@ -21,7 +22,7 @@ pub(crate) struct AttemptFault {
 
 impl AttemptFault {
     pub(crate) fn panic(panic: CaughtPanic) -> Self {
-        let failure = coded(HANDLER_PANIC, format!("handler panicked: {}", panic.message));
+        let failure = coded(HANDLER_PANIC, format!("{PANIC_PREFIX}{}", panic.message));
         Self { kind: FailureKind::Panic, failure, place: panic.place }
     }
 
@@ -30,6 +31,12 @@ impl AttemptFault {
         if let Some(value) = self.place.take().filter(|_| !matches!(next, Next::Fail(_))) {
             self.failure.metadata.push(Metadata { key: PLACE_METADATA.to_owned(), value });
         }
+        self
+    }
+
+    /// Marks the error with which a deployment has used up its attempts. Like a panic, it was not meant for callers.
+    pub(crate) fn of_last_attempt(mut self) -> Self {
+        self.failure.message = truncated(format!("{LAST_ATTEMPT_PREFIX}{}", self.failure.message));
         self
     }
 

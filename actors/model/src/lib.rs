@@ -35,6 +35,7 @@ pub mod causes;
 pub mod codec;
 pub mod collection;
 pub mod command;
+pub mod concealment;
 pub mod effect;
 pub mod erasure;
 pub mod error;

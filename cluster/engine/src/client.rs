@@ -9,6 +9,7 @@ use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use abide_api::Role;
 use abide_host::Refusal;
 use abide_model::authorization::AccessOperation;
 use abide_model::command::{Outcome, OutcomeKind};
@@ -44,6 +45,11 @@ impl LocalTransport {
         Arc::new(Self { engine: self.engine.clone(), rights })
     }
 
+    /// Returns whether the client receives the texts of panics and of last errors, as an operator does at the ingress.
+    fn reads_causes(&self) -> bool {
+        self.rights.caller.as_ref().is_none_or(|caller| caller.has_role(Role::Operate))
+    }
+
     async fn stored_id(&self, id: InvocationId) -> Result<InvocationId, TransportError> {
         self.engine.imports().stored_id(id).await.map_err(|error| refused(Some(id), error))
     }
@@ -72,14 +78,15 @@ impl LocalTransport {
             Ok(subscription) => subscription,
             Err(error) => return Box::pin(stream::iter([Err(refused(None, error))])),
         };
+        let reads_causes = self.reads_causes();
         Box::pin(stream::unfold(Some(subscription), move |mut subscription| {
             if let Some(subscription) = &mut subscription {
                 prepare(subscription);
             }
-            async {
+            async move {
                 let mut subscription = subscription?;
                 Some(match subscription.next().await {
-                    Ok(outcome) => (result(outcome), Some(subscription)),
+                    Ok(outcome) => (result(outcome, reads_causes), Some(subscription)),
                     Err(refusal) => (Err(refused(None, refusal.into())), None),
                 })
             }
@@ -88,10 +95,11 @@ impl LocalTransport {
 
     fn submit_call(&self, request: InvokeRequest) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         let called = self.engine.call(request);
+        let reads_causes = self.reads_causes();
         Box::pin(async move {
             let (id, receiver) = called.map_err(|error| refused(None, error))?;
             match receiver.await {
-                Ok(Ok(completion)) => result(completion.outcome),
+                Ok(Ok(completion)) => result(completion.outcome, reads_causes),
                 Ok(Err(refusal)) => Err(refused(Some(id), refusal.into())),
                 Err(_) => Err(refused(Some(id), Refusal::OutcomeUnknown.into())),
             }
@@ -157,7 +165,7 @@ impl Transport for LocalTransport {
     }
 
     fn call_batch(&self, requests: Vec<OutgoingRequest>) -> BoxFuture<'_, Vec<Result<Bytes, TransportError>>> {
-        Box::pin(self.batch(requests, Delivery::Call, batch::output))
+        Box::pin(self.batch(requests, Delivery::Call, |answer| batch::output(answer, self.reads_causes())))
     }
 
     fn send_batch(&self, requests: Vec<OutgoingRequest>) -> BoxFuture<'_, Vec<Result<Accepted, TransportError>>> {
@@ -172,7 +180,7 @@ impl Transport for LocalTransport {
                 Some((target, requester)) => self.engine.authorizer().attach(id, &target, &requester).await,
                 None => self.engine.attach(id).await,
             };
-            result(completion.map_err(refuse)?.outcome)
+            result(completion.map_err(refuse)?.outcome, self.reads_causes())
         })
     }
 
@@ -184,7 +192,7 @@ impl Transport for LocalTransport {
                 Some((target, requester)) => self.engine.authorizer().output(id, &target, &requester).await,
                 None => self.engine.output(id).await,
             };
-            completion.map_err(refuse)?.map(|completion| result(completion.outcome)).transpose()
+            completion.map_err(refuse)?.map(|completion| result(completion.outcome, self.reads_causes())).transpose()
         })
     }
 
@@ -287,7 +295,10 @@ fn acceptance(accepted: crate::request::Accepted) -> Accepted {
     Accepted { id: accepted.invocation, status }
 }
 
-fn result(outcome: Outcome) -> Result<Bytes, TransportError> {
+fn result(mut outcome: Outcome, reads_causes: bool) -> Result<Bytes, TransportError> {
+    if !reads_causes {
+        outcome.conceal_cause();
+    }
     match outcome.kind {
         Some(OutcomeKind::Success(value)) => Ok(value),
         Some(OutcomeKind::Failure(failure)) => Err(TransportError::Failure(failure)),

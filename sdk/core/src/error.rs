@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use abide_model::authorization::WITHHELD_MESSAGE;
 use abide_model::causes::with_causes;
+use abide_model::concealment::conceal;
 use abide_model::error;
 use abide_model::id::InvocationId;
 use abide_model::index::claim;
@@ -64,6 +65,14 @@ impl Terminal {
     #[must_use]
     pub fn taken_field(&self) -> Option<&str> {
         claim::taken_field(&self.message).filter(|_| self.code == 409)
+    }
+
+    /// Returns the message as users receive it, without the text of a panic or of a step's last error.
+    ///
+    /// Those texts may contain passwords. Use this method if you copy a failure into state or a result that users read.
+    #[must_use]
+    pub fn public_message(&self) -> String {
+        conceal(&self.message).into_owned()
     }
 
     pub(crate) fn of(failure: &Failure) -> Self {

@@ -163,10 +163,10 @@ async fn failures_are_counted_until_there_is_progress() {
     process.stop();
 }
 
-/// A requested retry delay replaces the backoff but not the attempt limit. Callers get the failure, and only operators
-/// see its details.
+/// A requested retry delay replaces the backoff but not the attempt limit. Callers get the status, and only operators
+/// see the cause.
 #[tokio::test]
-async fn kill_policy_returns_last_failure() {
+async fn kill_policy_shows_last_failure_only_to_operators() {
     let policy = json!({ "retryPolicyMaxAttempts": 2, "retryPolicyOnMaxAttempts": "KILL" });
     let (process, mut played) = play(6, object(policy)).await;
     let answer = call(&process, "/Cart/k/add");
@@ -178,10 +178,12 @@ async fn kill_policy_returns_last_failure() {
     assert_eq!(answer.status, 503);
     assert_eq!(
         (answer.field("message"), answer.field("metadata")),
-        ("no luck".into(), Value::Null),
+        ("the last attempt failed: only operators can read the cause".into(), Value::Null),
         "{}",
         answer.text()
     );
+    let shown: Value = process.admin.get(&format!("/invocations/{}", answer.header("x-restate-id"))).ok().await;
+    assert_eq!(shown["outcome"]["failure"]["message"], "the last attempt failed: no luck", "{shown}");
     assert!(played.rests_for(Duration::from_millis(200)).await);
     process.stop();
 }

@@ -465,6 +465,7 @@ impl<P: Port> AttemptTask<P> {
             self.env.metrics.attempt_failed(fault.kind);
         }
         let uncounted = fault.is_uncounted();
+        let is_terminal = matches!(next, Some(Next::Fail(_)));
         let next = match next {
             None if uncounted => self.env.without_code(self.attempt),
             None if fault.kind == FailureKind::Mismatch && self.is_remote => self.after_mismatch(),
@@ -476,6 +477,8 @@ impl<P: Port> AttemptTask<P> {
             },
             Some(next) => next,
         };
+        let is_exhausted = matches!(next, Next::Fail(_)) && !is_terminal;
+        let fault = if self.is_remote && is_exhausted { fault.of_last_attempt() } else { fault };
         let mut failure = fault.located(next).failure;
         if matches!(next, Next::Fail(_)) {
             // Callers see this failure, so remove the debugging details.

@@ -12,7 +12,7 @@ impl LocalTransport {
         &self,
         requests: Vec<OutgoingRequest>,
         delivery: Delivery,
-        convert: fn(ItemAnswer) -> Result<T, TransportError>,
+        convert: impl Fn(ItemAnswer) -> Result<T, TransportError>,
     ) -> Vec<Result<T, TransportError>> {
         self.engine.follower_starts().wait(&requests).await;
         let mut items = Vec::with_capacity(requests.len());
@@ -28,9 +28,9 @@ impl LocalTransport {
     }
 }
 
-pub(super) fn output(answer: ItemAnswer) -> Result<Bytes, TransportError> {
+pub(super) fn output(answer: ItemAnswer, reads_causes: bool) -> Result<Bytes, TransportError> {
     let ItemAnswer::Completed(completion) = answer else { unreachable!("a call ends with a completion") };
-    result(completion.outcome)
+    result(completion.outcome, reads_causes)
 }
 
 pub(super) fn accepted(answer: ItemAnswer) -> Result<Accepted, TransportError> {

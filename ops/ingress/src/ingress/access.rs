@@ -3,12 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use abide_api::Identity;
+use abide_api::{Identity, Role};
 use abide_engine::engine::Requester;
 use abide_engine::request::permission::{self, NotPermitted, Requirement};
 use abide_host::port::Refusal;
 use abide_model::authorization::AccessOperation;
-use abide_model::command::Target;
+use abide_model::command::{Outcome, Target};
 use abide_model::id::InvocationId;
 use abide_model::quota::QuotaSubject;
 use abide_model::transaction;
@@ -19,7 +19,7 @@ use super::IngressState;
 use super::directory::{HandlerDirectory, PublicHandler};
 use super::error::IngressError;
 use super::path::ResultTarget;
-use super::{query_token, target};
+use super::{query_token, target, visitor};
 use crate::shares::Shareholder;
 
 /// The sender of a request that may use the ingress.
@@ -53,6 +53,16 @@ impl IngressCaller {
 
     pub(super) fn is_visitor(&self) -> bool {
         matches!(self, Self::Visitor)
+    }
+
+    /// Removes the texts that this caller may not read from a failure. Every route passes its outcomes through here.
+    pub(super) fn conceal(&self, outcome: &mut Outcome) {
+        if !self.identity().is_some_and(|identity| identity.has_role(Role::Operate)) {
+            outcome.conceal_cause();
+        }
+        if self.is_visitor() {
+            visitor::conceal(outcome);
+        }
     }
 
     pub(super) fn requester(&self) -> Requester {

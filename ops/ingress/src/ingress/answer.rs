@@ -17,6 +17,7 @@ use http_body::Body as _;
 use http_body_util::Full;
 use serde::Serialize;
 
+use super::access::IngressCaller;
 use super::directory::OutputType;
 use super::error::IngressError;
 
@@ -74,7 +75,12 @@ pub(super) fn with_id(mut answer: BufferedResponse, id: InvocationId) -> Buffere
 }
 
 /// Returns an invocation's output or failure. `output_type` is the handler's declared content type.
-pub(super) fn completion(completion: Completion, output_type: Option<&OutputType>) -> BufferedResponse {
+pub(super) fn completion(
+    caller: &IngressCaller,
+    mut completion: Completion,
+    output_type: Option<&OutputType>,
+) -> BufferedResponse {
+    caller.conceal(&mut completion.outcome);
     let mut answer = match completion.outcome.kind {
         Some(OutcomeKind::Success(output)) => success(output, output_type),
         Some(OutcomeKind::Failure(failure)) => self::failure(&failure),

@@ -51,7 +51,7 @@ impl IngressState {
         };
         let body = self.read_json(routed.head, body).await?;
         let items = batch::parse(&body)?;
-        let mut response = BatchResponse::new(items.len(), &self.rejections);
+        let mut response = BatchResponse::new(items.len(), &self.rejections, &routed.caller);
         let mut requests = Vec::with_capacity(items.len());
         let mut origins = Vec::with_capacity(items.len());
         for (position, mut item) in admission.resolve(items).await.into_iter().enumerate() {

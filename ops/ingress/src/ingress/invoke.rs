@@ -20,7 +20,7 @@ use super::error::IngressError;
 use super::path::InvokePath;
 use super::route::{Observation, RoutedRequest};
 use super::watch::{self, ResponseMode};
-use super::{IngressState, headers, query_token, request, visitor};
+use super::{IngressState, headers, query_token, request};
 use crate::origin;
 
 /// The failure code for a second run of a workflow.
@@ -66,7 +66,7 @@ impl IngressState {
                     && !handler.reads
                     && let Some(age) = request::retry_age(&head.headers)?
                 {
-                    return Box::pin(self.retry(invoke, age, send, Some(handler))).await;
+                    return Box::pin(self.retry(caller, invoke, age, send, Some(handler))).await;
                 }
                 if send { Box::pin(self.send(invoke)).await } else { self.call(invoke, handler, caller).await }
             }
@@ -163,11 +163,8 @@ impl IngressState {
     ) -> Result<BufferedResponse, IngressError> {
         let (invocation, result) = self.engine.call(invoke)?;
         let result = result.await.unwrap_or(Err(Refusal::OutcomeUnknown));
-        let mut completion = completion_of(handler, invocation, result)?;
-        if caller.is_visitor() {
-            visitor::conceal(&mut completion.outcome);
-        }
-        Ok(answer::completion(completion, handler.output_type.as_ref()))
+        let completion = completion_of(handler, invocation, result)?;
+        Ok(answer::completion(caller, completion, handler.output_type.as_ref()))
     }
 
     pub(super) async fn send(&self, invoke: InvokeRequest) -> Result<BufferedResponse, IngressError> {
@@ -178,6 +175,7 @@ impl IngressState {
     /// `handler` is `None` for a transaction.
     pub(super) async fn retry(
         &self,
+        caller: &IngressCaller,
         invoke: InvokeRequest,
         age: Duration,
         send: bool,
@@ -194,7 +192,7 @@ impl IngressState {
             }
             (Err(error), _) => return Err(error.into()),
         };
-        Ok(answer::completion(completion, handler.and_then(|handler| handler.output_type.as_ref())))
+        Ok(answer::completion(caller, completion, handler.and_then(|handler| handler.output_type.as_ref())))
     }
 }
 

@@ -78,13 +78,13 @@ impl IngressState {
         let requester = caller.requester();
         match wait {
             ResultMode::Attach => match Box::pin(authorizer.attach(id, &target, &requester)).await {
-                Ok(completion) => Ok(answer::completion(completion, handler.output_type.as_ref())),
+                Ok(completion) => Ok(answer::completion(caller, completion, handler.output_type.as_ref())),
                 // Restate's clients expect this error to appear to come from the invocation.
                 Err(NotFound(id)) => Ok(answer::with_id(answer::error(&IngressError::AttachNotFound), id)),
                 Err(error) => Err(error.into()),
             },
             ResultMode::Output => match Box::pin(authorizer.output(id, &target, &requester)).await {
-                Ok(Some(completion)) => Ok(answer::completion(completion, handler.output_type.as_ref())),
+                Ok(Some(completion)) => Ok(answer::completion(caller, completion, handler.output_type.as_ref())),
                 Ok(None) => Err(IngressError::NotCompleted),
                 Err(NotFound(_)) => Err(IngressError::InvocationNotFound),
                 Err(error) => Err(error.into()),

@@ -3,6 +3,7 @@
 mod access;
 mod batches;
 mod browser;
+mod causes;
 mod client;
 mod limits;
 mod live;

@@ -40,14 +40,14 @@ impl IngressState {
         let mut invoke = self.admit_transaction(routed, path, body).await?;
         observed.span.begin(&self.engine, &routed.head.method, &mut invoke, path.send);
         if let Some(age) = request::retry_age(&routed.head.headers)?.filter(|_| invoke.idempotency_key.is_some()) {
-            return Box::pin(self.retry(invoke, age, path.send, None)).await;
+            return Box::pin(self.retry(&routed.caller, invoke, age, path.send, None)).await;
         }
         if path.send {
             return self.send(invoke).await;
         }
         let (invocation, result) = self.engine.call(invoke)?;
         match result.await.unwrap_or(Err(Refusal::OutcomeUnknown)) {
-            Ok(completion) => Ok(answer::completion(completion, None)),
+            Ok(completion) => Ok(answer::completion(&routed.caller, completion, None)),
             Err(refusal) => Err(IngressError::Refused { refusal, invocation }),
         }
     }

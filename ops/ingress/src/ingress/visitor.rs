@@ -10,7 +10,7 @@ use abide_engine::cluster::AnonymousQuota;
 use abide_engine::engine::Engine;
 use abide_engine::request::anonymous;
 use abide_model::command::{Outcome, OutcomeKind};
-use abide_model::error::{HANDLER_PANIC, STATE_MISMATCH};
+use abide_model::error::STATE_MISMATCH;
 use abide_model::protocol::CODE_METADATA;
 use abide_sdk::host::IndexDeclaration;
 use http::request::Parts;
@@ -55,10 +55,10 @@ fn is_anonymous_call(directory: &HandlerDirectory, path: &InvokePath<'_>) -> boo
     !send && directory.get(&service).and_then(|found| found.handler(&handler)).is_some_and(|found| found.is_anonymous)
 }
 
-/// Removes the text of a panic or of an unreadable state, because it can quote that state.
+/// Removes the text for an unreadable state, because it describes that state.
 pub(super) fn conceal(outcome: &mut Outcome) {
     let Some(OutcomeKind::Failure(failure)) = &mut outcome.kind else { return };
-    if matches!(failure.stable_code(), Some(HANDLER_PANIC | STATE_MISMATCH)) {
+    if failure.has_code(STATE_MISMATCH) {
         failure.message = "the handler has failed; callers with a token receive the cause".into();
         failure.metadata.retain(|fact| fact.key == CODE_METADATA);
     }

@@ -20,7 +20,7 @@ use super::directory::PublicHandler;
 use super::error::IngressError;
 use super::live::{self, BufferedOnly, EVENT_STREAM, KEEP_ALIVE, KEEP_ALIVE_INTERVAL, LiveClient, Waited};
 use super::route::RoutedRequest;
-use super::{IngressState, headers, query_token, request, visitor};
+use super::{IngressState, headers, query_token, request};
 
 /// The query parameter for the argument, because a browser's `EventSource` sends no body.
 const ARGUMENT: &str = "argument";
@@ -154,15 +154,13 @@ fn remove_ignored(headers: &mut Vec<Header>) {
 /// The results of a watch, as its caller may see them.
 pub(super) struct CallerWatch {
     pub(super) subscription: Subscription,
-    is_visitor: bool,
+    caller: IngressCaller,
 }
 
 impl CallerWatch {
     pub(super) async fn next(&mut self) -> Result<Outcome, Refusal> {
         let mut outcome = self.subscription.next().await?;
-        if self.is_visitor {
-            visitor::conceal(&mut outcome);
-        }
+        self.caller.conceal(&mut outcome);
         Ok(outcome)
     }
 }
@@ -181,7 +179,7 @@ impl IngressState {
             // Some proxies copy the URL into a header. Reserved headers stay, because they identify the caller.
             invoke.headers.retain(|header| sharing::is_reserved(&header.key) || !header.value.contains(&*token));
         }
-        Ok(CallerWatch { subscription: self.engine.watch(invoke)?, is_visitor: caller.is_visitor() })
+        Ok(CallerWatch { subscription: self.engine.watch(invoke)?, caller: caller.clone() })
     }
 
     /// Like [`Self::subscribe`], for a handler that may belong to a deployment.

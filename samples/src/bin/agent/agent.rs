@@ -83,7 +83,7 @@ impl Agent {
         self.running = None;
         self.approval = None;
         if let Err(error) = &result {
-            self.events.push(if error.is_cancelled() { Event::Stopped } else { Event::Failed(error.message.clone()) });
+            self.events.push(if error.is_cancelled() { Event::Stopped } else { Event::Failed(error.public_message()) });
         }
         result
     }
@@ -197,7 +197,7 @@ impl Agent {
     fn remember(&mut self, reply: Reply, outcomes: &[Result<String, Terminal>]) {
         self.messages.push(Message::Assistant { text: reply.text, calls: reply.calls.clone(), extras: reply.extras });
         for (call, outcome) in reply.calls.into_iter().zip(outcomes) {
-            let text = outcome.clone().unwrap_or_else(|error| format!("error: {}", error.message));
+            let text = outcome.clone().unwrap_or_else(|error| format!("error: {}", error.public_message()));
             self.events.push(Event::Outcome(text.clone()));
             self.messages.push(Message::Tool { call_id: call.id, text });
         }

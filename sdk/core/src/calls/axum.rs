@@ -20,7 +20,10 @@ struct Body<'a> {
     metadata: BTreeMap<&'a str, &'a str>,
 }
 
-fn respond(Failure { code, message, metadata }: &Failure) -> Response {
+/// A route's client is a user, even if the trusted client has made the call.
+fn respond(mut failure: Failure) -> Response {
+    failure.conceal_cause();
+    let Failure { code, message, metadata } = &failure;
     let status = u16::try_from(*code).ok().filter(|code| (400..600).contains(code));
     let status = status.and_then(|code| StatusCode::from_u16(code).ok()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let metadata = metadata.iter().map(|entry| (entry.key.as_str(), entry.value.as_str())).collect();
@@ -37,11 +40,11 @@ fn own_failure<E: HandlerError>(error: &CallError<E>) -> Option<Failure> {
 }
 
 /// Codes from 400 to 599 become the status. Any other code becomes 500. The body has the handler's own error in its
-/// `metadata`, like a response of the ingress.
+/// `metadata`, like a response of the ingress. It omits the text of a panic or of a step's last error.
 impl<E: HandlerError> IntoResponse for CallError<E> {
     fn into_response(self) -> Response {
         let failure = own_failure(&self).unwrap_or_else(|| Failure::new(u32::from(self.code()), self.to_string()));
-        let mut response = respond(&failure);
+        let mut response = respond(failure);
         if let Self::Overloaded { retry_after: Some(after), .. } = self {
             response.headers_mut().insert(header::RETRY_AFTER, after.as_secs().max(1).into());
         }
@@ -52,7 +55,7 @@ impl<E: HandlerError> IntoResponse for CallError<E> {
 /// Codes from 400 to 599 become the status. Any other code becomes 500.
 impl IntoResponse for Terminal {
     fn into_response(self) -> Response {
-        respond(&self.failure())
+        respond(self.failure())
     }
 }
 
@@ -96,5 +99,15 @@ mod tests {
         assert_eq!(body(own.into_response()), expected);
         let terminal = CallError::Domain(Terminal::new(409, "taken"));
         assert_eq!(body(terminal.into_response()), r#"{"code":409,"message":"taken"}"#);
+
+        let cause = "step `map`: secret";
+        for response in [
+            Terminal::new(500, cause).into_response(),
+            CallError::<NoError>::Terminal { code: 500, message: cause.into() }.into_response(),
+            CallError::Domain(AnyError::new(502, "no map", serde_json::json!({ "NoMap": cause }))).into_response(),
+        ] {
+            let text = String::from_utf8(body(response).to_vec()).unwrap();
+            assert!(text.contains("step `map`") && !text.contains("secret"), "{text}");
+        }
     }
 }

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 
 use abide_model::causes::with_causes;
 use abide_model::command::Next;
+use abide_model::concealment::step_message;
 use abide_model::id::Millis;
 use abide_model::protocol::{Failure, NotificationResult};
 use bytes::Bytes;
@@ -241,7 +242,7 @@ where
         if replay.is_cancelled(op) && !replay.grants_last_retry(op, completion, failures, next) {
             return None;
         }
-        let failure = Failure::new(500, format!("step `{}`: {error}", self.name));
+        let failure = Failure::new(500, step_message(&self.name, &error));
         if matches!(next, Some(Next::Fail(_))) {
             return Some(failure);
         }

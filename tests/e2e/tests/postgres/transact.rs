@@ -90,6 +90,12 @@ async fn result(ingress: &Http, flow: &str) -> Answer {
     .await
 }
 
+/// Returns the message of an ended flow's failure, as operators see it.
+async fn stored_failure(node: &Process, flow: &str) -> String {
+    let details: Value = node.admin.get(&format!("/invocations/{flow}")).ok().await;
+    details["outcome"]["failure"]["message"].to_string()
+}
+
 fn order(node: &Process, verb: &str, flow: &str) {
     Cli::new(ABIDE, node).ok(&format!("--yes inv {verb} {flow}"));
 }
@@ -108,8 +114,10 @@ async fn steps_behind_pgbouncer_commit_once_and_failed_ones_roll_back() {
 
     for (fault, status, text) in [("Terminal", 402, "no credit"), ("Retryable", 500, "busy"), ("Nan", 500, "NaN")] {
         let plan = json!({ "customer": "failed", "fault": fault, "attempts": 2 });
-        let answer = node.ingress.json("/Trial/once", plan).expect().await;
-        assert!(answer.status == status && answer.text().contains(text), "{fault}: {}", answer.text());
+        let flow = send(&node.ingress, "once", plan).await;
+        assert_eq!(result(&node.ingress, &flow).await.status, status, "{fault}");
+        let failure = stored_failure(&node, &flow).await;
+        assert!(failure.contains(text), "{fault}: {failure}");
     }
     assert!(database.invoices("failed").await.is_empty());
     assert_eq!(
@@ -310,7 +318,8 @@ async fn step_runs_again_after_a_restart_redrive_or_erasure_but_not_after_a_depl
     // The stored failure of the first invocation must not decide the second.
     database.0.rows("ALTER TABLE invoices ADD CONSTRAINT closed CHECK (customer <> 'redriven')").await;
     let flow = send(&node.ingress, "once", json!({ "customer": "redriven", "attempts": 1 })).await;
-    let failure = result(&node.ingress, &flow).await.field("message").to_string();
+    assert!(!result(&node.ingress, &flow).await.text().contains("violates"), "the caller is no operator");
+    let failure = stored_failure(&node, &flow).await;
     assert_eq!(failure.matches("violates check constraint").count(), 1, "{failure}");
     database.0.rows("ALTER TABLE invoices DROP CONSTRAINT closed").await;
     cli.ok("deadletters redrive --service Trial -y");

@@ -13,6 +13,7 @@ use abide_model::protocol::Failure;
 use http::StatusCode;
 use serde_json::value::RawValue;
 
+use crate::ingress::access::IngressCaller;
 use crate::ingress::answer::{self, BufferedResponse};
 use crate::ingress::directory::PublicHandler;
 use crate::ingress::error::IngressError;
@@ -31,11 +32,18 @@ pub(super) struct BatchResponse<'a> {
     room: usize,
     begun: Instant,
     rejections: &'a Rejections,
+    caller: &'a IngressCaller,
 }
 
 impl<'a> BatchResponse<'a> {
-    pub(super) fn new(items: usize, rejections: &'a Rejections) -> Self {
-        Self { results: vec![Vec::new(); items], room: BATCH_RESULTS_BYTES_MAX, begun: Instant::now(), rejections }
+    pub(super) fn new(items: usize, rejections: &'a Rejections, caller: &'a IngressCaller) -> Self {
+        Self {
+            results: vec![Vec::new(); items],
+            room: BATCH_RESULTS_BYTES_MAX,
+            begun: Instant::now(),
+            rejections,
+            caller,
+        }
     }
 
     pub(super) fn answer(&mut self, origin: &ItemOrigin<'_>, outcome: Result<ItemAnswer, ItemError>) {
@@ -64,8 +72,9 @@ impl<'a> BatchResponse<'a> {
         self.set(position, metrics, class.status, json);
     }
 
-    fn complete(&mut self, origin: &ItemOrigin<'_>, completion: Completion) {
+    fn complete(&mut self, origin: &ItemOrigin<'_>, mut completion: Completion) {
         let ItemOrigin { position, handler } = *origin;
+        self.caller.conceal(&mut completion.outcome);
         let failure = match completion.outcome.kind {
             Some(OutcomeKind::Success(output)) => match self.output_json(&output) {
                 Ok(json) => return self.set(position, &handler.metrics, StatusCode::OK, json),

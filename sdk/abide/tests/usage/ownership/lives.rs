@@ -241,10 +241,11 @@ async fn trusted_batch_and_attach_that_join_refused_requests_get_their_own_resul
 async fn stored_panic_shows_the_next_owner_no_text(world: World) {
     let crash = |client: Client| client.object::<Ticket>("1").crash().idempotency_key("k");
     let ada = open_for_ada(&world).await;
-    assert_fails(ada.crash().idempotency_key("k").await, "a secret");
+    assert_fails(ada.crash().idempotency_key("k").await, "handler panicked");
     ada.discard().await.unwrap();
     ticket(&world, "bob").open().await.unwrap();
-    let bob = world.client_as("bob", &[]);
+    // The role would let him read the cause of his own failures.
+    let bob = world.client_as("bob", &["operate"]);
     let stored = bob.invocation(crash(world.client()).send().await.unwrap().id);
     assert_fails(stored.attach::<()>().await, "operators can read the cause");
     assert_fails(stored.output::<()>().await, "operators can read the cause");
@@ -265,7 +266,7 @@ impl Badge {
 
 #[abide::test(bind(Badge))]
 async fn failure_without_an_owner_shows_its_text_only_to_its_sender(world: World) {
-    let issue = |name| world.client_as(name, &["agent"]).object::<Badge>("1").issue().idempotency_key("k");
+    let issue = |name| world.client_as(name, &["operate", "agent"]).object::<Badge>("1").issue().idempotency_key("k");
     let own = issue("ada").await.unwrap_err();
     assert!(own.to_string().contains("a secret"), "{own}");
     let foreign = issue("bob").await.unwrap_err();

@@ -169,11 +169,13 @@ async fn visitor_follows_changes_with_watches_and_live_queries() {
 }
 
 #[tokio::test]
-async fn text_of_a_panic_reaches_only_callers_with_a_token() {
+async fn text_of_a_panic_in_open_responses_reaches_only_operators() {
     let site = Site::shop(settings().with_anonymous_rate(1_000)).await;
     let path = "/Ware/tea/margins";
     let bearer = format!("Bearer {}", site.admin);
-    for headers in [&[("authorization", bearer.as_str())][..], &[]] {
+    let user = format!("Bearer {}", site.ingress.token("user", "invoke", json!({})).await);
+    let callers = [(&[("authorization", &*bearer)][..], true), (&[("authorization", &*user)], false), (&[], false)];
+    for (headers, is_operator) in callers {
         let subscribe = async |entry: Json| site.subscribe(headers, json!([entry])).await.data().await.to_string();
         let texts = [
             site.get(&format!("{path}?argument=0"), headers).await.body,
@@ -183,7 +185,7 @@ async fn text_of_a_panic_reaches_only_callers_with_a_token() {
             subscribe(json!({ "id": "1", "stream": path })).await,
         ];
         for text in texts {
-            assert!(text.contains("AB0501") && text.contains("secret") != headers.is_empty(), "{text}");
+            assert!(text.contains("AB0501") && text.contains("secret") == is_operator, "{text}");
         }
     }
 }
