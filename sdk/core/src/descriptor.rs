@@ -70,7 +70,8 @@ pub struct Options {
     /// client could skip the queue. Other handlers may always set it.
     pub request_priority: Option<bool>,
     /// The [`CREDENTIALS`] that the handler receives from HTTP requests, in lower case. The default is `authorization`
-    /// and `cookie`. They are stored with the request, so use an empty list for handlers that do not read them.
+    /// and `cookie`. They are stored with the request. A handler whose code reads no header receives none, unless it has
+    /// a list of its own.
     pub credentials: Option<&'static [&'static str]>,
     /// Maximum concurrent flow attempts per node. Further ones wait.
     pub concurrency: Option<u32>,

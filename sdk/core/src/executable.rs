@@ -63,6 +63,11 @@ pub trait Executable: Send + Sync + 'static {
         None
     }
 
+    /// Returns `false` if the handler at index `handler` cannot read its headers, so that it needs no credentials.
+    fn may_read_headers(&self, _handler: usize) -> bool {
+        true
+    }
+
     /// Decodes the argument of the handler at index `handler`, and runs no handler. Code without types accepts every
     /// argument.
     ///

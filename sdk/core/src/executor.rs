@@ -193,6 +193,13 @@ pub trait Handlers: Entity {
         Ok(())
     }
 
+    /// See [`Executable::may_read_headers`].
+    #[doc(hidden)]
+    #[must_use]
+    fn __may_read_headers(_handler: usize) -> bool {
+        true
+    }
+
     /// Runs the handler's own `authorize` function, if it has one.
     #[doc(hidden)]
     fn __authorize_handler(&self, _handler: usize, _request: &AccessRequest<'_>) -> Option<bool> {
@@ -326,6 +333,10 @@ impl<T: Handlers> Executable for Executor<T> {
 
     fn outline(&self) -> Option<crate::outline::ServiceOutline> {
         T::__outline()
+    }
+
+    fn may_read_headers(&self, handler: usize) -> bool {
+        T::__may_read_headers(handler)
     }
 
     fn check_argument(&self, handler: usize, input: &Bytes) -> Result<(), Failure> {

@@ -24,6 +24,8 @@ pub(crate) struct HandlerMethod {
     is_stream: bool,
     /// Whether its block calls it like a helper. This changes only the text of errors.
     may_be_helper: bool,
+    /// Whether its code cannot read the request's headers.
+    is_headerless: bool,
     /// The predicates of its `#[cfg]` attributes.
     pub(crate) conditions: Vec<TokenStream>,
     pub(crate) context_calls: Vec<outline::ContextCall>,
@@ -31,7 +33,12 @@ pub(crate) struct HandlerMethod {
 
 impl HandlerMethod {
     /// Parses `method` if it is a handler, and rewrites the body of a flow.
-    pub(crate) fn read(entity: &Ident, method: &mut ImplItemFn, may_be_helper: bool) -> Result<Option<Self>> {
+    pub(crate) fn read(
+        entity: &Ident,
+        method: &mut ImplItemFn,
+        may_be_helper: bool,
+        is_headerless: bool,
+    ) -> Result<Option<Self>> {
         let options = HandlerArgs::take(&mut method.attrs)?;
         let Some(mut signature) = signature::read(method, options.is_some())? else { return Ok(None) };
         let is_stream = stream::rewrite(&mut signature)?;
@@ -69,6 +76,7 @@ impl HandlerMethod {
             signature,
             is_stream,
             may_be_helper,
+            is_headerless,
             conditions,
             context_calls,
         }))
@@ -312,6 +320,11 @@ pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &
         let compare = handler.signature.argument.as_ref().map(|argument| outline::compare_argument(&argument.ty));
         quote!(#(#[cfg(#conditions)])* #pattern => { #read #compare })
     });
+    let header_reads = named.iter().map(|(handler, _)| {
+        let conditions = &handler.conditions;
+        let may_read = !handler.is_headerless;
+        quote!(#(#[cfg(#conditions)])* #may_read)
+    });
     let authorize = authorize_method(&named);
     let outline = outline::method(entity, &named);
     let turn = (!turns.is_empty()).then(|| {
@@ -356,6 +369,10 @@ pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &
             fn __check_argument(handler: usize, input: #support::Bytes) -> ::core::result::Result<(), #support::Failure> {
                 match handler { #(#checks)* _ => {} }
                 ::core::result::Result::Ok(())
+            }
+
+            fn __may_read_headers(__handler: usize) -> bool {
+                <[bool]>::get(&[#(#header_reads),*], __handler).is_none_or(|__may_read| *__may_read)
             }
 
             #authorize

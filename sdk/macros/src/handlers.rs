@@ -9,7 +9,7 @@ use crate::dispatch::{HandlerMethod, check_run, implementation};
 use crate::helper::CalledMethods;
 use crate::kept::KeptArgs;
 use crate::namesakes::Namesakes;
-use crate::{client, guards, helper, kept, options};
+use crate::{client, guards, header_reads, helper, kept, options};
 
 pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStream> {
     let kept = kept_options(options)?;
@@ -20,6 +20,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     let mut faults = Faults(None);
     let namesakes = Namesakes::of(&item);
     let called = CalledMethods::of(&item);
+    let headerless = header_reads::headerless_methods(&item);
     let mut assertions = TokenStream::new();
     for fault in guards::check_block(&mut item, kept.is_some()) {
         faults.add(fault);
@@ -30,7 +31,8 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
             assertions.extend(assertion);
             continue;
         }
-        let read = match HandlerMethod::read(&entity, method, may_be_helper) {
+        let is_headerless = headerless.contains(&method.sig.ident.to_string());
+        let read = match HandlerMethod::read(&entity, method, may_be_helper, is_headerless) {
             Err(reason) if may_be_helper => Err(helper::advice(method, &reason)),
             read => read,
         };

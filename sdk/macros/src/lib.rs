@@ -19,6 +19,7 @@ mod guards;
 mod handler_error;
 mod handlers;
 mod hash_order;
+mod header_reads;
 mod helper;
 mod index_value;
 mod indexes;
@@ -65,7 +66,7 @@ use proc_macro::TokenStream;
 /// | `retry(initial = "1s", factor = 2.0, max_interval = "1m", max_attempts = 5, exhausted = "pause")` | the retry policy |
 /// | `priority = "high"` | a busy object runs `"high"` exclusive handlers first, then `"normal"`, then `"low"` |
 /// | `request_priority = true` | requests from outside may choose their priority; without it only other handlers may |
-/// | `credentials = ["authorization", "cookie"]` | the credential headers that handlers receive, by default these two; they are stored with the request, and `[]` removes them |
+/// | `credentials = ["authorization", "cookie"]` | the credential headers that handlers receive if they read headers, by default these two; they are stored with the request, and `[]` removes them |
 /// | `require = "billing"` | the role or claim that a caller's token must have; other callers get 403 |
 /// | `authorize = path` | a `fn(&Self, &AccessRequest) -> bool` that decides on every request from outside; refused callers get 403 |
 /// | `concurrency = 10` | maximum concurrent attempts of flows per node; `Limit` holds for the whole cluster |

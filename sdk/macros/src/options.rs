@@ -365,8 +365,12 @@ mod tests {
             ("#[handler(anonymous, require = \"agent\")] fn h(&self, cx: &Read) {}", "excludes"),
             ("#[handler(anonymous = false)] fn h(&self, cx: &Read) {}", "expected `,`"),
         ] {
-            let read =
-                crate::dispatch::HandlerMethod::read(&parse_quote!(S), &mut syn::parse_str(method).unwrap(), false);
+            let read = crate::dispatch::HandlerMethod::read(
+                &parse_quote!(S),
+                &mut syn::parse_str(method).unwrap(),
+                false,
+                false,
+            );
             assert!(read.err().unwrap().to_string().contains(advice), "{method}");
         }
     }

@@ -6,6 +6,7 @@ mod driver;
 mod erasure;
 mod features;
 mod handler_options;
+mod header_reads;
 mod layers;
 mod levels;
 mod log_targets;

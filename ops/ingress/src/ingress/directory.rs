@@ -10,9 +10,10 @@ use std::sync::{Arc, Once, PoisonError, RwLock};
 use abide_model::command::{Access, Form, Target};
 use abide_model::protocol::credentials::PASSED_BY_DEFAULT;
 use abide_sdk::Registry;
+use abide_sdk::host::Executable;
 #[cfg(doc)]
 use abide_sdk::service::Options;
-use abide_sdk::service::{Kind, Media, Payload, ServiceDescriptor};
+use abide_sdk::service::{Kind, Media, Payload};
 use http::HeaderValue;
 
 use abide_engine::activity::Activity;
@@ -82,7 +83,7 @@ fn read(registry: &Registry, activity: &Activity) -> (u64, Arc<HandlerDirectory>
     // Read the revision first, so that a concurrent change causes another refresh.
     let revision = registry.revision();
     let services: Vec<_> = registry.services().collect();
-    (revision, Arc::new(HandlerDirectory::new(services.iter().map(|service| service.descriptor()), activity)))
+    (revision, Arc::new(HandlerDirectory::new(&services, activity)))
 }
 
 pub(super) struct ServiceEntry {
@@ -122,6 +123,8 @@ pub(super) struct PublicHandler {
     pub(super) output_type: Option<OutputType>,
     /// The credential headers that the handler receives, in lower case ([`Options::credentials`]).
     pub(super) credentials: &'static [&'static str],
+    /// Whether the handler may read a header, or asks for credentials itself.
+    pub(super) uses_secrets: bool,
     /// Whether this is a workflow's `run` handler.
     pub(super) run: bool,
     pub(super) metrics: HandlerMetrics,
@@ -147,13 +150,13 @@ impl OutputType {
 pub(super) const PLATFORM: &str = "restate";
 
 impl HandlerDirectory {
-    pub(super) fn new<'a>(services: impl Iterator<Item = &'a ServiceDescriptor>, activity: &Activity) -> Self {
-        let descriptors: Vec<_> = services.collect();
+    pub(super) fn new(services: &[Arc<dyn Executable>], activity: &Activity) -> Self {
+        let descriptors: Vec<_> = services.iter().map(|code| code.descriptor()).collect();
         let stored_names: BTreeMap<_, _> =
             descriptors.iter().flat_map(|service| renames(&service.name, service.names())).collect();
-        let services: BTreeMap<_, _> = descriptors
+        let services: BTreeMap<_, _> = services
             .iter()
-            .map(|descriptor| (descriptor.name.clone(), ServiceEntry::new(descriptor, activity)))
+            .map(|code| (code.descriptor().name.clone(), ServiceEntry::new(&**code, activity)))
             .collect();
         let public = services.iter().filter(|(_, service)| !service.handlers.is_empty());
         let mut public_services: Vec<_> = public.map(|(name, _)| name.clone()).collect();
@@ -219,7 +222,8 @@ impl HandlerDirectory {
 }
 
 impl ServiceEntry {
-    fn new(descriptor: &ServiceDescriptor, activity: &Activity) -> Self {
+    fn new(code: &dyn Executable, activity: &Activity) -> Self {
+        let descriptor = code.descriptor();
         let public = descriptor.handlers.iter().enumerate().filter(|(_, handler)| handler.public);
         let handlers = public.map(|(number, handler)| {
             let options = descriptor.options_of(number);
@@ -239,6 +243,8 @@ impl ServiceEntry {
                 priority_warning: Once::new(),
                 argument_warning: Once::new(),
                 credentials: options.credentials.unwrap_or(&PASSED_BY_DEFAULT),
+                uses_secrets: code.may_read_headers(number)
+                    || handler.options.credentials.is_some_and(|own| !own.is_empty()),
                 run: handler.access == Access::Workflow,
                 metrics: HandlerMetrics::with_rejections(&descriptor.name, &handler.name, activity),
             };

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | connection and idempotency headers | do not get it |
 //! | `authorization`, `proxy-authorization`, `cookie` | get those in [`Options::credentials`], unless `ingress.credentials` is off |
+//! | those three, and the known tokens of proxies | do not get them if they read no header |
 //! | `authorization` and the web UI's cookies, from a verified caller | get the caller's name instead |
 //! | `x-abide-read` | get it: the caller chooses how stale a read may be |
 //! | `x-abide-priority` | get it when they let requests choose ([`Options::request_priority`]); for others it is dropped, with a warning |
@@ -16,7 +17,7 @@
 
 use abide_api::Identity;
 use abide_model::command::Priority;
-use abide_model::protocol::credentials::is_credential;
+use abide_model::protocol::credentials::{is_credential, is_secret, mask};
 use abide_model::protocol::{Failure, Header, caller};
 use abide_model::scope_rule;
 use abide_sdk::service::CREDENTIALS;
@@ -57,6 +58,11 @@ pub(super) fn for_handlers(
             };
             headers.extend(value.map(|value| Header { key: name.as_str().to_owned(), value }));
         }
+    }
+    if !handlers.iter().any(|handler| handler.uses_secrets) {
+        headers.retain(|header| !is_secret(&header.key));
+        // A URL may hold a token too.
+        mask(&mut headers);
     }
     if let Some(identity) = identity {
         permission::add_caller(&mut headers, identity);
@@ -123,6 +129,10 @@ mod tests {
     use abide_engine::metrics::HandlerMetrics;
 
     fn given(credentials: &'static [&'static str], headers: &[(&str, &str)]) -> Vec<String> {
+        given_to(true, credentials, headers)
+    }
+
+    fn given_to(uses_secrets: bool, credentials: &'static [&'static str], headers: &[(&str, &str)]) -> Vec<String> {
         let mut request = Request::builder().uri("http://h/Counter/k/add?a=b");
         for (name, value) in headers {
             request = request.header(*name, *value);
@@ -147,6 +157,7 @@ mod tests {
             priority_warning: std::sync::Once::new(),
             argument_warning: std::sync::Once::new(),
             credentials,
+            uses_secrets,
             run: false,
             metrics,
         };
@@ -190,6 +201,12 @@ mod tests {
             ],
         );
         assert_eq!(headers, [PATH, "x-abide-read: stale", "x-abide-priority: low"]);
+    }
+
+    #[test]
+    fn handler_that_reads_no_header_gets_no_token_in_a_url() {
+        let sent = [("cookie", "b=c"), ("referer", "/a?access_token=secret&page=2")];
+        assert_eq!(given_to(false, &CREDENTIALS, &sent), [PATH, "referer: /a?access_token=*****&page=2"]);
     }
 
     #[test]

@@ -12,6 +12,7 @@ mod ownership;
 mod private;
 mod protocol;
 mod router;
+mod secrets;
 mod services;
 mod spellings;
 #[path = "../../../../cluster/peer/tests/peers/steady_clock.rs"]

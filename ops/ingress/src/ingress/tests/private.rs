@@ -3,6 +3,8 @@
 use abide_engine::activity::Activity;
 use abide_engine::request::InvokeRequest;
 use abide_model::command::{Outcome, Target};
+use abide_sdk::Registry;
+use abide_sdk::prelude::*;
 
 use super::client::{Reply, post, request};
 use super::*;
@@ -150,12 +152,22 @@ async fn invocations_of_private_handlers_are_unknown() {
     assert_eq!(engine.attach(run).await.unwrap().outcome, Outcome::success("2".into()));
 }
 
+#[workflow]
+struct Signup {}
+
+#[handlers]
+impl Signup {
+    #[handler(private)]
+    async fn run(&mut self, _cx: &mut Flow) {}
+
+    fn name(&self, _cx: &Read) {}
+}
+
 /// A workflow whose run is private can have public handlers beside it.
 #[tokio::test]
 async fn private_run_has_no_readable_result() {
-    let mut workflow = services::registry(Arc::default()).get("Signup").unwrap().descriptor().clone();
-    workflow.handlers[0].public = false;
-    let directory = HandlerDirectory::new([&workflow].into_iter(), &Activity::default());
+    let registry = Registry::builder().bind::<Signup>().build();
+    let directory = HandlerDirectory::new(&Vec::from_iter(registry.services()), &Activity::default());
     let of = ResultTarget::Workflow { name: "Signup".into(), key: "k".into() };
     assert!(matches!(target::resolve(&of, &directory), Err(IngressError::NotAWorkflow(_))));
     for (service, handler, visible) in

@@ -38,7 +38,7 @@ impl Meter {
     }
 
     /// Fails, so that its journal keeps the request's credentials.
-    #[handler(journal_retention = "1h")]
+    #[handler(journal_retention = "1h", credentials = ["cookie"])]
     async fn reject(&mut self, cx: &mut Flow, note: String) -> Result<(), Terminal> {
         cx.object::<Self>("rejected").fill(note).send().invocation_id().await?;
         Err(Terminal::new(400, "rejected"))
