@@ -379,6 +379,24 @@ pub struct Input {
     pub random_secret: u64,
 }
 
+impl Input {
+    /// Replaces [`Input::random_secret`] for readers below the role `operate`. It is not 0, because a replay also
+    /// learns from the secret's presence that the flow sorts its hash tables.
+    pub const WITHHELD_SECRET: u64 = u64::MAX;
+
+    /// Returns an encoded `Input` with [`Input::WITHHELD_SECRET`] in place of its secret, or `None` if it has none.
+    ///
+    /// It overwrites the bytes, because a restart appends fields that decoding and encoding would drop.
+    #[must_use]
+    pub fn withhold_secret(payload: &[u8]) -> Option<Vec<u8>> {
+        let encoded = |random_secret| Self { random_secret, ..Self::default() }.encode_to_vec();
+        let secret = Self::decode(payload).ok().map(|input| input.random_secret).filter(|secret| *secret != 0)?;
+        let field = encoded(secret);
+        let start = payload.windows(field.len()).rposition(|bytes| bytes == field)?;
+        Some([&payload[..start], &encoded(Self::WITHHELD_SECRET), &payload[start + field.len()..]].concat())
+    }
+}
+
 /// Code 0401.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Output {

@@ -14,6 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::answer::{self, AdminError};
+use super::invoke::{Operator, may_read_random_secrets};
 use super::request::Parameters;
 
 /// The service that reports name while the types of all services are described. A hold on it stops no handler.
@@ -34,13 +35,17 @@ async fn index(State(engine): State<Engine>) -> Result<Response, AdminError> {
 async fn page(
     State(engine): State<Engine>,
     Path(partition): Path<String>,
+    operator: Operator,
     parameters: Parameters,
 ) -> Result<Response, AdminError> {
     let number = partition.parse().ok().filter(|number| *number < engine.partitions());
     let number = number.ok_or_else(|| AdminError::not_found(format!("there is no partition `{partition}`")))?;
     let from = parameters.parse("from", |text| URL_SAFE_NO_PAD.decode(text).map_err(|error| error.to_string()))?;
     let page = export_page(&engine, PartitionId(number), from.unwrap_or_default().into()).await;
-    let page =
+    let mut page =
         page.map_err(|cause| AdminError::new(StatusCode::SERVICE_UNAVAILABLE, error::NO_LEADER, cause.to_string()))?;
+    if !may_read_random_secrets(&operator) {
+        page.withhold_random_secrets();
+    }
     Ok(([(header::CONTENT_TYPE, "application/x-protobuf")], page.to_bytes()).into_response())
 }

@@ -3,12 +3,14 @@
 use abide_api::{Invocation, Invocations, Journal, Sort, Time};
 use abide_engine::engine::Engine;
 use abide_inspect::{Cursor, SortCursor};
+use abide_model::protocol::Input;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::get;
 
 use super::answer::{self, AdminError};
+use super::invoke::{Operator, may_read_random_secrets};
 use super::request::{self, Parameters};
 
 pub(super) fn routes() -> Router<Engine> {
@@ -96,10 +98,20 @@ async fn journal(
     Ok(answer::json(&Journal { id: call.summary.id, journal_size, journal: call.journal, next }))
 }
 
-async fn record(State(engine): State<Engine>, Path(id): Path<String>) -> Result<Response, AdminError> {
+async fn record(
+    State(engine): State<Engine>,
+    Path(id): Path<String>,
+    operator: Operator,
+) -> Result<Response, AdminError> {
     let id = request::stored_id(&engine, &id).await?;
-    match engine.inspection().recording(id).await? {
-        Some(recording) => Ok(answer::json(&recording)),
-        None => Err(AdminError::not_found(format!("there is no unfinished flow with the id '{id}'"))),
+    let Some(mut recording) = engine.inspection().recording(id).await? else {
+        return Err(AdminError::not_found(format!("there is no unfinished flow with the id '{id}'")));
+    };
+    if !may_read_random_secrets(&operator)
+        && let Some(input) = recording.journal.first_mut()
+        && let Some(payload) = Input::withhold_secret(&input.payload.0)
+    {
+        input.payload.0 = payload;
     }
+    Ok(answer::json(&recording))
 }

@@ -81,6 +81,15 @@ impl ExportPage {
         Self { work: self.work, is_last: !self.next.starts_with(Self::OUTBOX), next: self.next, ..Self::default() }
     }
 
+    /// Removes the secrets of the flows' random numbers.
+    pub fn withhold_random_secrets(&mut self) {
+        for input in self.work.iter_mut().filter_map(|work| work.journal.first_mut()) {
+            if let Some(payload) = Input::withhold_secret(&input.payload) {
+                input.payload = payload.into();
+            }
+        }
+    }
+
     /// Returns the cursor of the next page, or `None` after the last one.
     #[must_use]
     pub fn next(&self) -> Option<Bytes> {

@@ -224,13 +224,22 @@ fn rehearse(
     };
     let has_missed_entries = Arc::new(AtomicBool::new(false));
     let collections = collections(work, &has_missed_entries);
+    let mut has_wrong_numbers = false;
     let (outcome, undecoded) = first_undecoded(|| {
         guarded(|| {
             let attempt = Attempt::start(AttemptStart { collections, ..start }, code, handler);
             let report = attempt.map_err(|error| error.to_string())?.rehearse_report();
+            has_wrong_numbers = report.has_wrong_numbers && report.result.is_err();
             report.result.map(|()| report.gates).map_err(|failure| failure.message)
         })
     });
+    if has_wrong_numbers {
+        return Err(Obstacle {
+            kind: Unchecked,
+            message: replay::WITHHELD_NUMBERS.to_owned(),
+            remedy: "run the check with a token that has this role, or on a backup".to_owned(),
+        });
+    }
     if let Some(reason) = undecoded {
         return Err(Obstacle::stuck(
             format!("a recorded result, signal or promise does not decode: {reason}"),

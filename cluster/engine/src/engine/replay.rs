@@ -11,6 +11,10 @@ use abide_model::table::JournalRow;
 use abide_sdk::Registry;
 use abide_sdk::host::{Attempt, AttemptStart, Clock, Executable};
 
+/// The reason why a flow does not replay from a journal without its random secret.
+pub(crate) const WITHHELD_NUMBERS: &str =
+    "the flow depends on `cx.random`, and only the role `operate` may read the secret of those numbers";
+
 struct StoppedClock(Millis);
 
 impl Clock for StoppedClock {

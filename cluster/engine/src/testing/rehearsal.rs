@@ -68,7 +68,11 @@ pub fn rehearse(registry: &Registry, recordings: &str) -> Result<usize, Stranded
 
 fn one(registry: &Registry, recording: &Recording) -> Result<(), String> {
     let code = replay::code(registry, recording)?;
-    let run = || replay::attempt(&code, recording, Millis(0))?.rehearse().map_err(|failure| failure.message);
+    let run = || {
+        let report = replay::attempt(&code, recording, Millis(0))?.rehearse_report();
+        let reason = |message| if report.has_wrong_numbers { replay::WITHHELD_NUMBERS.to_owned() } else { message };
+        report.result.map_err(|failure| reason(failure.message))
+    };
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err("the code panicked".to_owned()))
 }
 

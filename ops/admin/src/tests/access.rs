@@ -1,5 +1,7 @@
 //! Tokens, roles, redaction and the audit log.
 
+mod random_secrets;
+
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

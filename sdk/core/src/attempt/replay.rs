@@ -113,6 +113,9 @@ pub(crate) struct FlowFacts {
     pub(crate) awakeable_token: Option<AwakeableToken>,
     random_seed: u64,
     random: Random,
+    /// Whether the journal is a copy without its secret, so that `random` yields other numbers than the flow drew.
+    is_seed_withheld: bool,
+    has_drawn: bool,
     /// Whether each step has its own generator. The steps of older flows share `random`.
     has_step_random: bool,
     /// Whether promises are available.
@@ -193,6 +196,8 @@ impl Replay {
             awakeable_token: (&*input.awakeable_token).try_into().ok(),
             random_seed,
             random: Random::new(random_seed),
+            is_seed_withheld: input.random_secret == Input::WITHHELD_SECRET,
+            has_drawn: false,
             has_step_random: start.journal[0].has_step_random(),
             workflow: kind == Kind::Workflow,
             queries: start.queries,

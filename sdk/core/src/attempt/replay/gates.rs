@@ -189,6 +189,8 @@ pub struct RehearsalReport {
     /// The gates that the code evaluated, with the value of [`crate::Flow::changed`]. A flow needs those that are
     /// `false`.
     pub gates: BTreeMap<String, bool>,
+    /// Whether the code drew random numbers without the journal's secret. A failure then proves nothing about the code.
+    pub has_wrong_numbers: bool,
 }
 
 impl Attempt {
@@ -200,6 +202,7 @@ impl Attempt {
         let result = self.rehearse();
         let mut gates = std::mem::take(&mut replay.borrow_mut().gates.evaluated);
         gates.remove(STORED_BOUNDS_GATE);
-        RehearsalReport { result, gates }
+        let facts = &replay.borrow().facts;
+        RehearsalReport { result, gates, has_wrong_numbers: facts.is_seed_withheld && facts.has_drawn }
     }
 }

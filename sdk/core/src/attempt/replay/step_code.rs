@@ -58,6 +58,7 @@ impl Replay {
 
     /// Returns the generator of the current step, or else that of the flow.
     pub(crate) fn random(&mut self) -> &mut Random {
+        self.facts.has_drawn = true;
         if !self.facts.has_step_random {
             // An earlier attempt may have sent a number as an idempotency key, so the retry needs the same one.
             if let Some(step) = &self.current_step {
