@@ -10,7 +10,8 @@ use std::ops::ControlFlow;
 use abide_model::command::OutboxMessage;
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis, PartitionId};
-use abide_model::limits::NUMBERS_SKIPPED_MIN;
+use abide_model::level;
+use abide_model::limits::{NUMBERS_SKIPPED_MIN, SCANNED_BYTES_PER_COMMAND_SOFT_MAX};
 use abide_model::quota::Quotas;
 use abide_model::table::{Completions, InvocationRow, Invocations, Journals, Objects, Results, Table, result};
 use abide_model::view::{RawView, ReadError, RowKey, View as _, WriteOp, decode_row};
@@ -106,6 +107,11 @@ impl<'v> Txn<'v> {
     /// Returns whether the entry follows the rule of a gate in [`abide_model::level`] or [`crate::history`].
     pub(crate) fn has_level(&self, level: u8) -> bool {
         self.version >= level
+    }
+
+    /// Returns whether a scan must end after it has read `bytes` of values.
+    pub(crate) fn is_scan_full(&self, bytes: usize) -> bool {
+        bytes >= SCANNED_BYTES_PER_COMMAND_SOFT_MAX && self.has_level(level::SCANS_LIMITED_IN_BYTES)
     }
 
     pub(crate) fn now(&self) -> Millis {
@@ -387,6 +393,21 @@ impl<'v> Txn<'v> {
         continues.map(drop)
     }
 
+    /// As [`Txn::visit_raw_before`], but it reads no value.
+    pub(crate) fn visit_keys_before(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        mut visit: impl FnMut(&[u8]) -> Result<bool, ReadError>,
+    ) -> Result<(), ReadError> {
+        let mut continues = Ok(true);
+        self.view.scan_keys(from, to, &mut |key| {
+            continues = visit(key);
+            if matches!(continues, Ok(true)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        continues.map(drop)
+    }
+
     /// Returns all keys between two encoded keys, including this command's writes.
     pub(crate) fn keys<T: Table>(&self, from: &[u8], to: &[u8]) -> Result<Vec<T::Key>, ReadError> {
         self.first_keys::<T>(from, to, usize::MAX)
@@ -395,7 +416,7 @@ impl<'v> Txn<'v> {
     /// Returns the first `limit` keys between two encoded keys, with this command's own writes.
     pub(crate) fn first_keys<T: Table>(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<T::Key>, ReadError> {
         let mut keys = BTreeSet::new();
-        self.view.scan_raw(from, to, &mut |key, _| {
+        self.view.scan_keys(from, to, &mut |key| {
             if keys.len() >= limit {
                 return ControlFlow::Break(());
             }

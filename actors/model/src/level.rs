@@ -41,6 +41,8 @@ pub const RETAINED_CANCELLATIONS: u8 = LEVEL_17;
 pub const EARLY_PROMISE_EXPIRY: u8 = LEVEL_17;
 /// The result of a transaction keeps the white space after the value of every part.
 pub const SPACED_RESULTS: u8 = LEVEL_17;
+/// A command's timers, expiries and wake-ups end at [`crate::limits::SCANNED_BYTES_PER_COMMAND_SOFT_MAX`].
+pub const SCANS_LIMITED_IN_BYTES: u8 = LEVEL_17;
 
 /// A cancelled flow first learns the outcomes of its awaited calls, and of the steps of a lost attempt. The previous
 /// release would replay such a journal on another path.

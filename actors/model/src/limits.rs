@@ -150,6 +150,8 @@ pub const SINKS_MAX: usize = 10_000;
 pub const EXPIRIES_PER_COMMAND_MAX: usize = 256;
 /// Maximum rows that one command of expiries removes: a journal alone may have [`JOURNAL_ENTRIES_MAX`].
 pub const EXPIRED_ROWS_PER_COMMAND_SOFT_MAX: usize = 4_096;
+/// Bytes of stored values after which a command leaves its remaining timers, expiries or wake-ups to the next one.
+pub const SCANNED_BYTES_PER_COMMAND_SOFT_MAX: usize = 4 << 20;
 /// Delay after which a scheduled run counts as missed and the catch-up policy applies, in ms.
 pub const SCHEDULE_LATE_MS: u64 = 10_000;
 /// Maximum runs of one firing. A schedule that has missed more fires again.

@@ -58,4 +58,17 @@ pub trait RawView {
         to: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), ReadError>;
+
+    /// As [`RawView::scan_raw`], but a view of a disk loads no value.
+    ///
+    /// # Errors
+    /// [`ReadError`] when the store fails; the caller must stop the process.
+    fn scan_keys(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
+        self.scan_raw(from, to, &mut |key, _| visit(key))
+    }
 }

@@ -73,11 +73,23 @@ pub trait View: RawView {
     /// Returns the first encoded key of a range, and decodes nothing.
     fn first_key(&self, from: &[u8], to: &[u8]) -> Result<Option<RowKey>, ReadError> {
         let mut first = None;
-        self.scan_raw(from, to, &mut |key, _| {
+        self.scan_keys(from, to, &mut |key| {
             first = Some(key.into());
             ControlFlow::Break(())
         })?;
         Ok(first)
+    }
+
+    /// Returns up to `limit` keys between two encoded keys, and reads no value.
+    fn key_page<T: Table>(&self, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<T::Key>, ReadError> {
+        let mut keys = Vec::new();
+        if limit > 0 {
+            self.scan_keys(from, to, &mut |key| {
+                keys.push(T::decode_key(key));
+                if keys.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })?;
+        }
+        keys.into_iter().collect()
     }
 
     /// Returns the first row between two encoded keys.

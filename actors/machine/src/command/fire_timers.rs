@@ -21,16 +21,22 @@ pub(super) fn apply(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     takeover::proceed(txn)?;
     let (from, to) = txn.floors.due::<Timers>(txn.now());
     let due = txn.view_before().page::<Timers>(&from, &to, TIMERS_PER_COMMAND_MAX)?;
-    let more = due.len() == TIMERS_PER_COMMAND_MAX;
+    let mut more = due.len() == TIMERS_PER_COMMAND_MAX;
     // Raise the floor first, because firing may set new timers that lower it again.
     txn.floors.raise::<Timers>(match due.last() {
         Some((last, _)) if more => last.due,
         _ => txn.now().plus(1),
     });
+    let mut input_bytes = 0;
     for (timer, _) in due {
+        if txn.is_scan_full(input_bytes) {
+            txn.floors.lower::<Timers>(timer.due);
+            more = true;
+            break;
+        }
         txn.delete::<Timers>(&timer);
         txn.emit(Effect::TimerFired { due: timer.due, at: txn.now() });
-        fire(txn, timer)?;
+        fire(txn, timer, &mut input_bytes)?;
     }
     // Timers go first because callers wait for them. Expiries can wait for the next command.
     let next = if more { Some(txn.now()) } else { earliest(next_after(txn)?, expiry::forget_due(txn)?) };
@@ -51,7 +57,8 @@ fn next_after(txn: &Txn<'_>) -> Result<Option<Millis>, ReadError> {
     Ok(txn.view_before().first::<Timers>(&from.finish(), &to)?.map(|(key, _)| key.due))
 }
 
-fn fire(txn: &mut Txn<'_>, timer: TimerKey) -> Result<(), ReadError> {
+/// Adds the size of a delayed invocation's input to `input_bytes`.
+fn fire(txn: &mut Txn<'_>, timer: TimerKey, input_bytes: &mut usize) -> Result<(), ReadError> {
     let id = timer.invocation;
     if timer.kind == TimerKind::Schedule {
         return schedule::due(txn, ScheduleId::from_invocation(id), timer.due);
@@ -73,6 +80,7 @@ fn fire(txn: &mut Txn<'_>, timer: TimerKey) -> Result<(), ReadError> {
                 row.modified_at = row.modified_at.max(timer.due.0);
             }
             let work = start::work(txn, id, &row)?;
+            *input_bytes += work.input.len();
             accept::admit(txn, id, &mut row, work)
         }
         TimerKind::Retry if row.status == Some(Status::BackingOff(timer.due.0)) => {

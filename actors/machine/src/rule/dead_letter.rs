@@ -226,7 +226,7 @@ fn oldest(txn: &Txn<'_>, service: &str) -> Result<Option<u64>, ReadError> {
     let mut prefix = KeyWriter::new(Letters::TAG);
     prefix.text(service);
     let (mut from, to) = prefix.prefix_bounds();
-    while let Some((key, _)) = txn.view_before().first::<Letters>(&from, &to)? {
+    while let Some(key) = txn.view_before().key_page::<Letters>(&from, &to, 1)?.pop() {
         if txn.get::<Letters>(&key)?.is_some() {
             return Ok(Some(key.1));
         }

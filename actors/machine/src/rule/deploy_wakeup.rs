@@ -12,6 +12,7 @@ use abide_model::table::{
     Expiries, Expiry, ExpiryKey, Group, InvocationRow, Invocations, Status, StatusKind, Table, TimerKey, Timers,
 };
 use abide_model::view::{ReadError, View as _};
+use prost::Message as _;
 
 use super::{expiry, postpone, start};
 use crate::history;
@@ -46,13 +47,15 @@ pub(crate) fn wake_from(txn: &mut Txn<'_>, first: InvocationId) -> Result<usize,
 fn wake(txn: &mut Txn<'_>, from: &[u8]) -> Result<usize, ReadError> {
     let mut waiting = Vec::new();
     let mut read = 0;
+    let mut bytes = 0;
     let mut next = None;
     txn.visit_before::<Invocations>(from, &Invocations::whole().1, |id, row| {
-        if read == READ_ROWS_MAX || waiting.len() == WOKEN_MAX {
+        if read == READ_ROWS_MAX || waiting.len() == WOKEN_MAX || txn.is_scan_full(bytes) {
             next = Some(id);
             return false;
         }
         read += 1;
+        bytes += row.encoded_len();
         if is_waiter(&row) {
             waiting.push(id);
         }

@@ -13,6 +13,7 @@ use abide_model::id::{InvocationId, Millis, ObjectId};
 use abide_model::limits::{EXPIRED_ROWS_PER_COMMAND_SOFT_MAX, early_promise_ms};
 use abide_model::table::{Completions, Expiries, Expiry, ExpiryKey, Invocations, PromiseRow, Promises, Table as _};
 use abide_model::view::ReadError;
+use prost::Message as _;
 
 use super::{control, expiry, promise};
 use crate::txn::Txn;
@@ -73,7 +74,7 @@ pub(super) fn expire(txn: &mut Txn<'_>, key: &(ObjectId, String), due: Millis) -
     }
     renew(txn, key, &mut row, retention_ms)?;
     txn.put::<Promises>(key, &row);
-    Ok(1)
+    Ok(1 + expiry::rows_for_bytes(txn, row.encoded_len()))
 }
 
 /// Removes the completed promises that have no expiry and are older than the retention of a new run.

@@ -18,7 +18,10 @@
 use abide_model::command::Target;
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis};
-use abide_model::limits::{EXPIRED_ROWS_PER_COMMAND_SOFT_MAX, EXPIRIES_PER_COMMAND_MAX};
+use abide_model::level;
+use abide_model::limits::{
+    EXPIRED_ROWS_PER_COMMAND_SOFT_MAX, EXPIRIES_PER_COMMAND_MAX, SCANNED_BYTES_PER_COMMAND_SOFT_MAX,
+};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
     CompletionRow, Completions, Empty, Erasures, Expiries, Expiry, ExpiryKey, Journals, Objects, Receipts, Results,
@@ -26,12 +29,20 @@ use abide_model::table::{
 };
 use abide_model::view::ReadError;
 use bytes::Bytes;
+use prost::Message as _;
 
 use super::{collection, deploy_wakeup, early_promise, erasure, feed, limit, promise, retained_result, state};
 use crate::txn::Txn;
 
 /// The number of waiting entries at which a pause ends. Calls wait while the command reads their results.
 const PAUSED_ENTRIES_MAX: usize = 64;
+/// The bytes of a value that count as one more row, so that the limit of rows also bounds the bytes of a command.
+const ROW_BYTES: usize = SCANNED_BYTES_PER_COMMAND_SOFT_MAX / EXPIRED_ROWS_PER_COMMAND_SOFT_MAX;
+
+/// Returns the further rows that a value of `bytes` counts against the limit of a command.
+pub(super) fn rows_for_bytes(txn: &Txn<'_>, bytes: usize) -> usize {
+    if txn.has_level(level::SCANS_LIMITED_IN_BYTES) { bytes / ROW_BYTES } else { 0 }
+}
 
 /// Adds `key` to the expiry index and notifies the leader.
 pub(crate) fn set(txn: &mut Txn<'_>, key: ExpiryKey) {
@@ -43,7 +54,7 @@ pub(crate) fn set(txn: &mut Txn<'_>, key: ExpiryKey) {
 pub(crate) fn first_due(txn: &Txn<'_>) -> Result<Option<Millis>, ReadError> {
     let mut times = Vec::new();
     for (from, to) in [txn.floors.all::<Expiries>(), txn.floors.all::<Results>()] {
-        visit_entries(txn, &from, &to, |key, _| {
+        visit_entries(txn, &from, &to, |key| {
             times.push(key.due);
             false
         })?;
@@ -53,9 +64,9 @@ pub(crate) fn first_due(txn: &Txn<'_>) -> Result<Option<Millis>, ReadError> {
 
 /// Removes a bounded amount of expired data. Returns the time for the next command, or now if expired data remains.
 pub(crate) fn forget_due(txn: &mut Txn<'_>) -> Result<Option<Millis>, ReadError> {
-    let due = due_entries(txn)?;
+    let DueEntries { due, is_full } = due_entries(txn)?;
     let next = match due.last() {
-        Some(last) if due.len() == EXPIRIES_PER_COMMAND_MAX => {
+        Some(last) if is_full => {
             txn.floors.raise::<Expiries>(last.key.due);
             txn.floors.raise::<Results>(last.key.due);
             Some(txn.now())
@@ -90,11 +101,17 @@ struct DueEntry {
     result: Option<Bytes>,
 }
 
+struct DueEntries {
+    due: Vec<DueEntry>,
+    /// Whether a limit has ended the scan, so that more entries may be due.
+    is_full: bool,
+}
+
 /// Returns the first due entries of both tables, in order.
-fn due_entries(txn: &Txn<'_>) -> Result<Vec<DueEntry>, ReadError> {
+fn due_entries(txn: &Txn<'_>) -> Result<DueEntries, ReadError> {
     let mut due = Vec::new();
     let (from, to) = txn.floors.due::<Expiries>(txn.now());
-    visit_entries(txn, &from, &to, |key, _| {
+    visit_entries(txn, &from, &to, |key| {
         due.push(DueEntry { key, result: None });
         due.len() < EXPIRIES_PER_COMMAND_MAX
     })?;
@@ -102,10 +119,13 @@ fn due_entries(txn: &Txn<'_>) -> Result<Vec<DueEntry>, ReadError> {
     // Results are large, so this scan ends as soon as the earlier entries of both tables fill the command.
     let indexed = due.len();
     let (from, to) = txn.floors.due::<Results>(txn.now());
-    visit_entries(txn, &from, &to, |key, value| {
+    let mut bytes = 0;
+    txn.visit_raw_before(&from, &to, |key, value| {
+        let key = decode_entry(key)?;
+        bytes += value.len();
         let earlier_indexed = due[..indexed].partition_point(|entry| entry.key < key);
         due.push(DueEntry { key, result: Some(value.clone()) });
-        earlier_indexed + (due.len() - indexed) < EXPIRIES_PER_COMMAND_MAX
+        Ok(earlier_indexed + (due.len() - indexed) < EXPIRIES_PER_COMMAND_MAX && !txn.is_scan_full(bytes))
     })?;
 
     // Other entries keep their stored order, which differs from that of `ExpiryKey`.
@@ -113,18 +133,24 @@ fn due_entries(txn: &Txn<'_>) -> Result<Vec<DueEntry>, ReadError> {
         Expiry::Completion(id) => (entry.key.due, 0, Some(id)),
         _ => (entry.key.due, 1, None),
     });
+    if txn.is_scan_full(bytes) {
+        // Unread results may precede the entries that follow the last one read.
+        while due.pop_if(|entry| entry.result.is_none()).is_some() {}
+    }
     due.truncate(EXPIRIES_PER_COMMAND_MAX);
-    Ok(due)
+    let is_full = due.len() == EXPIRIES_PER_COMMAND_MAX || txn.is_scan_full(bytes);
+    Ok(DueEntries { due, is_full })
 }
 
-/// Visits a range of [`Expiries`] or [`Results`] as it was before this command, until `visit` returns `false`.
+/// Visits the keys in a range of [`Expiries`] or [`Results`] as it was before this command, until `visit` returns
+/// `false`.
 fn visit_entries(
     txn: &Txn<'_>,
     from: &[u8],
     to: &[u8],
-    mut visit: impl FnMut(ExpiryKey, &Bytes) -> bool,
+    mut visit: impl FnMut(ExpiryKey) -> bool,
 ) -> Result<(), ReadError> {
-    txn.visit_raw_before(from, to, |key, value| Ok(visit(decode_entry(key)?, value)))
+    txn.visit_keys_before(from, to, |key| Ok(visit(decode_entry(key)?)))
 }
 
 fn decode_entry(key: &[u8]) -> Result<ExpiryKey, ReadError> {
@@ -167,7 +193,7 @@ fn upcoming<T: Table>(txn: &mut Txn<'_>, pause_end: Millis) -> Result<Vec<Expiry
     from.u64(txn.now().plus(1).max(txn.floors.get::<T>()).0);
     let (_, to) = T::whole();
     let mut entries = Vec::new();
-    visit_entries(txn, &from.finish(), &to, |key, _| {
+    visit_entries(txn, &from.finish(), &to, |key| {
         let continues = waits(&key, entries.len() + 1, pause_end);
         entries.push(key);
         continues
@@ -179,16 +205,18 @@ fn upcoming<T: Table>(txn: &mut Txn<'_>, pause_end: Millis) -> Result<Vec<Expiry
     Ok(entries)
 }
 
-/// Removes the subject of `key` unless the entry is stale. Returns the number of rows removed.
+/// Removes the subject of `key` unless the entry is stale. Returns the rows that count against the limit of a command.
 fn forget(txn: &mut Txn<'_>, key: &ExpiryKey) -> Result<usize, ReadError> {
     match &key.what {
         Expiry::Completion(id) => match txn.get_for_change::<Completions>(id)? {
-            Some(row) if row.expires_at == key.due.0 => forget_completion(txn, *id, &row),
+            Some(row) if row.expires_at == key.due.0 => {
+                Ok(rows_for_bytes(txn, row.encoded_len()) + forget_completion(txn, *id, &row)?)
+            }
             _ => Ok(0),
         },
         Expiry::Journal(id) => match txn.get_for_change::<Completions>(id)? {
             Some(row) if row.journal_expires_at == key.due.0 => {
-                let rows = drop_retained_rows(txn, *id, &row);
+                let rows = rows_for_bytes(txn, row.encoded_len()) + drop_retained_rows(txn, *id, &row);
                 retained_result::update(txn, *id, &row.without_journal())?;
                 Ok(rows)
             }

@@ -11,8 +11,9 @@ use abide_model::protocol::{Failure, PromiseResult};
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{Invocations, PromiseRow, Promises, Table};
 use abide_model::view::{ReadError, RowKey};
+use prost::Message as _;
 
-use super::{early_promise, notify};
+use super::{early_promise, expiry, notify};
 use crate::txn::Txn;
 
 fn outcome(result: PromiseResult) -> Outcome {
@@ -114,7 +115,7 @@ pub(super) fn remove(
     }
     early_promise::cancel_expiry(txn, promise, row);
     txn.delete::<Promises>(promise);
-    Ok(1 + row.listeners.len())
+    Ok(1 + row.listeners.len() + expiry::rows_for_bytes(txn, row.encoded_len()))
 }
 
 pub(super) fn bounds(workflow: &ObjectId) -> (RowKey, RowKey) {

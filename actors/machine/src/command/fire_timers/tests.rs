@@ -1,6 +1,7 @@
+use abide_model::codec::LEVEL_17;
 use abide_model::command::{Body, Form, Invoke, Next, Verb};
 use abide_model::id::Millis;
-use abide_model::limits::TIMERS_PER_COMMAND_MAX;
+use abide_model::limits::{SCANNED_BYTES_PER_COMMAND_SOFT_MAX, TIMERS_PER_COMMAND_MAX};
 use abide_model::protocol::Code;
 use abide_model::table::{Invocations, Listing, TimerKey, TimerKind};
 
@@ -129,4 +130,23 @@ fn order_removes_retry_timer() {
     world.apply(order(id(1), Verb::Resume));
     world.fail(id(1), Next::RetryAfter(500));
     assert_eq!(world.at(1500).apply(fire()), [start(id(1))]);
+}
+
+#[test]
+fn delayed_invocations_with_large_inputs_start_in_chunks() {
+    let input = bytes::Bytes::from(vec![b'x'; SCANNED_BYTES_PER_COMMAND_SOFT_MAX / 2]);
+    for (level, chunks) in [(LEVEL_16, &[5][..]), (LEVEL_17, &[2, 2, 1])] {
+        let mut world = World::new();
+        world.machine.set_version(level);
+        for n in 0..5 {
+            let execute_at = 2000 + n as u64;
+            world.apply(invoked(Invoke { execute_at, input: input.clone(), ..invoke(n, plain_turn()) }));
+        }
+        for started in chunks {
+            let before = world.timers().len();
+            let effects = world.at(4000).apply(fire());
+            assert_eq!(before - world.timers().len(), *started);
+            assert_eq!(effects.contains(&timer_set(4000)), !world.timers().is_empty());
+        }
+    }
 }

@@ -1,10 +1,14 @@
 use std::cell::Cell;
 use std::ops::ControlFlow;
 
-use abide_model::command::{Body, Command, Invoke, Receipt};
+use abide_model::codec::LEVEL_17;
+use abide_model::command::{Body, Command, Invoke, Receipt, Turn};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::journal;
-use abide_model::limits::{EXPIRED_ROWS_PER_COMMAND_SOFT_MAX, EXPIRIES_PER_COMMAND_MAX, JOURNAL_ENTRIES_MAX};
+use abide_model::limits::{
+    EXPIRED_ROWS_PER_COMMAND_SOFT_MAX, EXPIRIES_PER_COMMAND_MAX, JOURNAL_ENTRIES_MAX,
+    SCANNED_BYTES_PER_COMMAND_SOFT_MAX,
+};
 use abide_model::protocol::{Header, RawMessage};
 use abide_model::table::{
     CompletionRow, Completions, Empty, Expiries, Expiry, ExpiryKey, JournalRow, Journals, Receipts, Results, Table,
@@ -303,4 +307,111 @@ fn new_leader_skips_the_tombstones_of_expired_results() {
     let start = world.machine.apply(&rows, Command::new(lead(2))).unwrap();
     assert!(start.effects.contains(&timer_set(9000)));
     assert!(rows.take_visited() < 10);
+}
+
+const LARGE_BYTES: usize = SCANNED_BYTES_PER_COMMAND_SOFT_MAX / 4;
+
+/// A partition with ten large results, which expire from 6,000 on. They are stored at each of `levels` in turn.
+fn with_large_results(levels: &[u8]) -> World {
+    let mut world = World::new();
+    let outcome = Some(ok(&"x".repeat(LARGE_BYTES)));
+    for (n, level) in (0..10_u8).zip(levels.iter().cycle()) {
+        world.machine.set_version(*level);
+        let turn = record(id(n.into()), Some(keyed(n.into(), turn_on("k"))), version(0, 0), vec![]);
+        world.at(1000 + u64::from(n)).apply(Body::Turn(Turn { outcome: outcome.clone(), ..turn }));
+    }
+    world
+}
+
+/// Tables that count the bytes of the values that they load.
+struct WeighedView<'v> {
+    rows: &'v MemoryView,
+    bytes: Cell<usize>,
+}
+
+impl RawView for WeighedView<'_> {
+    fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        let value = self.rows.get_raw(key)?;
+        self.bytes.update(|bytes| bytes + value.as_ref().map_or(0, Bytes::len));
+        Ok(value)
+    }
+
+    fn scan_raw(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
+        self.rows.scan_raw(from, to, &mut |key, value| {
+            self.bytes.update(|bytes| bytes + value.len());
+            visit(key, value)
+        })
+    }
+
+    fn scan_keys(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
+        self.rows.scan_keys(from, to, visit)
+    }
+}
+
+/// Applies `body`, and returns the number of large values that it has loaded.
+fn large_reads(world: &mut World, body: Body) -> usize {
+    let view = WeighedView { rows: &world.rows, bytes: Cell::new(0) };
+    let transition = world.machine.apply(&view, Command::new(body)).unwrap();
+    let bytes = view.bytes.get();
+    world.rows.write(transition.writes);
+    bytes / LARGE_BYTES
+}
+
+#[test]
+fn timers_and_new_leaders_before_an_expiry_load_no_result() {
+    let mut world = with_large_results(&[LEVEL_17]);
+    assert_eq!(large_reads(world.at(2000), fire()), 0);
+    assert_eq!(large_reads(&mut world, lead(2)), 0);
+    assert_eq!(world.apply(fire()), [timer_set(6000)]);
+}
+
+#[test]
+fn large_results_due_together_load_in_chunks() {
+    let mut world = with_large_results(&[LEVEL_17]);
+    let reads = [(); 3].map(|()| large_reads(world.at(9000), fire()));
+    assert_eq!(reads, [4, 4, 2]);
+    assert_eq!(world.expiry_times(), []);
+}
+
+#[test]
+fn large_results_of_any_form_expire_in_their_order_and_in_chunks() {
+    for levels in [&[LEVEL_15][..], &[LEVEL_16], &[LEVEL_16, LEVEL_15], &[LEVEL_15, LEVEL_16, LEVEL_16]] {
+        let mut world = with_large_results(levels);
+        world.machine.set_version(LEVEL_17);
+        for first_left in [6004, 6008] {
+            assert_eq!(world.at(9000).apply(fire()), [timer_set(9000)]);
+            assert_eq!(world.expiry_times(), Vec::from_iter((first_left..6010).map(Millis)), "{levels:?}");
+        }
+        assert_eq!(world.apply(fire()), []);
+        assert!(world.rows.0.is_empty());
+    }
+}
+
+#[test]
+fn large_results_in_an_entry_of_level_16_expire_at_once() {
+    let mut world = with_large_results(&[LEVEL_16]);
+    assert_eq!(world.at(9000).apply(fire()), []);
+    assert!(world.rows.0.is_empty());
+}
+
+#[test]
+fn journals_of_large_results_expire_in_chunks() {
+    let mut world = World::new();
+    for n in 0..6 {
+        world.apply(invoked(Invoke { retention_ms: 5000, journal_retention_ms: 1000, ..invoke(n, plain_flow()) }));
+        world.append(id(n), vec![output(&"x".repeat(LARGE_BYTES)), end()]);
+    }
+    let journals = |world: &World| (0..6).filter(|n| world.completion(id(*n)).journal_len > 0).count();
+    assert_eq!((world.at(2000).apply(fire()), journals(&world)), (vec![timer_set(2000)], 2));
+    assert_eq!((world.apply(fire()), journals(&world)), (vec![timer_set(6000)], 0));
 }

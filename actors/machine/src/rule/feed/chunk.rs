@@ -19,12 +19,12 @@ pub(super) fn run(txn: &mut Txn<'_>, feed: &mut ActiveFeed) -> Result<(), ReadEr
     let first = change_key(&feed.row.service, 0);
     let end = change_key(&feed.row.service, u64::MAX);
     let cursor = std::mem::take(&mut feed.row.cursor);
-    let rows = txn.view_before().page::<FeedChanges>(std::cmp::max(&*cursor, &*first), &end, CHUNK_ROWS + 1)?;
-    for ((_, number), _) in rows.iter().take(CHUNK_ROWS) {
+    let keys = txn.view_before().key_page::<FeedChanges>(std::cmp::max(&*cursor, &*first), &end, CHUNK_ROWS + 1)?;
+    for (_, number) in keys.iter().take(CHUNK_ROWS) {
         feed.forget_change(txn, *number)?;
     }
     feed.is_changed = true;
-    if let Some(((service, number), _)) = rows.get(CHUNK_ROWS) {
+    if let Some((service, number)) = keys.get(CHUNK_ROWS) {
         feed.row.cursor = Bytes::copy_from_slice(&change_key(service, *number));
         expiry::set(txn, ExpiryKey { due: txn.now().plus(PAUSE_MS), what: Expiry::Feed(service.clone()) });
     } else {

@@ -23,7 +23,7 @@ pub(super) fn objects(txn: &mut Txn<'_>, feed: &mut ActiveFeed) -> Result<(), Re
         }
         if has_data(&key, &after, |from, to| txn.first_keys::<States>(from, to, 1))? {
             feed.record_change(txn, subject_key(&key))?;
-        } else if has_data(&key, &before, |from, to| txn.view_before().page::<States>(from, to, 1))? {
+        } else if has_data(&key, &before, |from, to| txn.view_before().key_page::<States>(from, to, 1))? {
             feed.record_removal(txn, subject_key(&key))?;
         }
     }

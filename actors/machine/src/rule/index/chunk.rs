@@ -65,8 +65,7 @@ pub(crate) fn pass_erased(txn: &mut Txn<'_>, keys: &KeySelection) -> Result<(), 
         let mut row = index.row.clone();
         for cursor in row.claim_cursor.iter_mut().chain([&mut row.cursor]) {
             if from[..] <= cursor[..] && cursor[..] < to[..] {
-                let next = txn.view_before().first::<Objects>(&to, &index.objects_end)?;
-                let next = next.map(|(object, _)| Objects::encode_key(&object));
+                let next = txn.view_before().first_key(&to, &index.objects_end)?;
                 *cursor = Bytes::copy_from_slice(next.as_ref().unwrap_or(&index.objects_end));
             }
         }
@@ -133,9 +132,9 @@ fn sweep<T: Table<Key = (IndexId, Bytes)>>(txn: &mut Txn<'_>, index: &ActiveInde
     if *from >= *end {
         return Ok(None);
     }
-    let mut rows = txn.view_before().page::<T>(from, &end, CHUNK_ROWS + 1)?.into_iter();
-    for (key, _) in rows.by_ref().take(CHUNK_ROWS) {
+    let mut keys = txn.view_before().key_page::<T>(from, &end, CHUNK_ROWS + 1)?.into_iter();
+    for key in keys.by_ref().take(CHUNK_ROWS) {
         txn.delete::<T>(&key);
     }
-    Ok(rows.next().map(|(key, _)| Bytes::copy_from_slice(&T::encode_key(&key))))
+    Ok(keys.next().map(|key| Bytes::copy_from_slice(&T::encode_key(&key))))
 }
