@@ -28,6 +28,7 @@ use fjall::{AbstractTree as _, Keyspace, OwnedWriteBatch, PersistMode, SeqNo};
 use crate::database::Database;
 use crate::reclaim::Reclaimer;
 use crate::results::ResultKeyspace;
+use crate::snapshots::{OpenSnapshots, Trees};
 use crate::{StorageError, files, manifest, tuning};
 pub(crate) use collector::Collector;
 pub(crate) use relocation::Relocation;
@@ -64,6 +65,7 @@ pub enum CompactionProgress {
 pub struct Compaction {
     store: &'static str,
     dir: PathBuf,
+    snapshots: Arc<OpenSnapshots>,
     keyspace: Keyspace,
     results: Arc<OnceLock<ResultKeyspace>>,
     db: fjall::Database,
@@ -97,6 +99,7 @@ impl Compaction {
         Self {
             store: database.store_dir.store,
             dir: database.store_dir.dir.clone(),
+            snapshots: Arc::clone(&database.snapshots),
             keyspace: database.keyspace.clone(),
             results: Arc::clone(&database.results),
             db: database.db.clone(),
@@ -127,7 +130,7 @@ impl Compaction {
             }
             Stage::DropJournals { newest, seqno, batches } => self.drop_journals(newest, seqno, batches),
             Stage::AwaitSnapshots { seqno } => {
-                if self.db.supervisor.snapshot_tracker.get_seqno_safe_to_gc() < seqno {
+                if self.has_readers_before(seqno) {
                     self.stage = Stage::AwaitSnapshots { seqno };
                     self.rotate()?;
                     return Ok(CompactionProgress::AwaitsReaders);
@@ -259,8 +262,14 @@ impl Compaction {
         keyspace.rotate_memtable().map(drop).map_err(|error| self.error(error))
     }
 
+    /// Returns whether a snapshot from before `seqno` may be open. fjall checks its own at the start of each flush.
+    fn has_readers_before(&self, seqno: SeqNo) -> bool {
+        self.db.supervisor.snapshot_tracker.get_seqno_safe_to_gc() < seqno || self.snapshots.has_any_before(seqno)
+    }
+
     /// See [`Database::reclaim`].
     fn reclaim(&self) {
+        self.snapshots.advance(Trees::of(&self.keyspace, self.results.get()), &self.reclaimer);
         self.reclaimer.advance(&self.keyspace);
         if let Some(results) = self.results.get() {
             results.reclaimer.advance(&results.keyspace);

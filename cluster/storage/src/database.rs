@@ -9,7 +9,13 @@ use std::{
 use fjall::{CompressionType, Keyspace, KeyspaceCreateOptions, compaction::filter::Factory, config::CompressionPolicy};
 
 use crate::{
-    StorageError, compaction::Relocation, files, large_rows, reclaim::Reclaimer, results::ResultKeyspace, tuning,
+    StorageError,
+    compaction::Relocation,
+    files, large_rows,
+    reclaim::Reclaimer,
+    results::ResultKeyspace,
+    snapshots::{OpenSnapshots, Trees},
+    tuning,
 };
 
 /// The lowest journal size limit that fjall accepts.
@@ -49,6 +55,7 @@ pub(crate) struct DatabaseOptions {
 ///
 /// Fields drop in order, so the directory lock is released last.
 pub(crate) struct Database {
+    pub(crate) snapshots: Arc<OpenSnapshots>,
     pub(crate) keyspace: Keyspace,
     /// Set once a state store has its second keyspace.
     pub(crate) results: Arc<OnceLock<ResultKeyspace>>,
@@ -93,6 +100,7 @@ impl Database {
             files::sync_dir(root).map_err(|error| StorageError::io("sync", root, error))?;
         }
         Ok(Self {
+            snapshots: Arc::new(OpenSnapshots::new(&store_dir.dir)),
             keyspace,
             results: Arc::default(),
             db,
@@ -105,6 +113,7 @@ impl Database {
 
     /// Frees the files and memtables that fjall has replaced in either keyspace.
     pub(crate) fn reclaim(&self) {
+        self.snapshots.advance(Trees::of(&self.keyspace, self.results.get()), &self.reclaimer);
         self.reclaimer.advance(&self.keyspace);
         if let Some(results) = self.results.get() {
             results.reclaimer.advance(&results.keyspace);

@@ -7,13 +7,13 @@ use std::{
     ops::ControlFlow,
     path::{Path, PathBuf},
     sync::{
-        Mutex, PoisonError,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use bytes::Bytes;
-use fjall::{Keyspace, OwnedWriteBatch, PersistMode, Snapshot};
+use fjall::{Keyspace, OwnedWriteBatch, PersistMode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -24,6 +24,7 @@ use crate::{
     long_keys::{self, KeyGroup},
     preflight,
     results::{ResultKeyspace, is_result},
+    snapshots::{PinnedTrees, Trees},
     tuning,
 };
 use rows::{ScanOrder, ScanRange, StoredRows};
@@ -131,8 +132,7 @@ impl FjallState {
     }
 
     fn rows(&self) -> StoredRows<'_> {
-        let results = self.database.results.get().map(|results| &results.keyspace);
-        StoredRows { main: &self.database.keyspace, results, snapshot: None }
+        StoredRows::Newest(Trees::of(&self.database.keyspace, self.database.results.get()))
     }
 
     /// Replaces the writes of long keys with writes of their groups.
@@ -219,17 +219,29 @@ impl StateStore for FjallState {
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
         self.check_alive()?;
-        let range = ScanRange { from, to, order: ScanOrder::Ascending };
+        let range = ScanRange { from, to, order: ScanOrder::Ascending, loads_values: true };
         self.rows().scan(range, visit).map_err(|error| self.database.read_error(error))
+    }
+
+    fn scan_keys(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        self.check_alive()?;
+        let range = ScanRange { from, to, order: ScanOrder::Ascending, loads_values: false };
+        self.rows().scan(range, &mut |key, _| visit(key)).map_err(|error| self.database.read_error(error))
     }
 
     fn snapshot(&self) -> Result<Box<dyn StateSnapshot>, StorageError> {
         self.check_alive()?;
-        let snapshot = self.database.db.snapshot();
+        let Database { keyspace, results, db, snapshots, store_dir, .. } = &self.database;
+        let snapshot = db.snapshot();
         // This must follow the snapshot, which may include the batch that has created the second keyspace.
-        let StoredRows { main, results, .. } = self.rows();
-        let dir = self.database.store_dir.dir.clone();
-        Ok(Box::new(FjallSnapshot { snapshot, main: main.clone(), results: results.cloned(), dir }))
+        let live = Trees::of(keyspace, results.get());
+        let trees = snapshots.open(snapshot, live);
+        Ok(Box::new(FjallSnapshot { trees, _keyspace: keyspace.clone(), dir: store_dir.dir.clone() }))
     }
 
     fn write(&self, batch: Vec<StateWrite>) -> Result<(), StorageError> {
@@ -263,17 +275,16 @@ impl StateStore for FjallState {
     }
 }
 
-/// fjall retains overwritten rows until this is dropped.
 struct FjallSnapshot {
-    snapshot: Snapshot,
-    main: Keyspace,
-    results: Option<Keyspace>,
+    trees: Arc<PinnedTrees>,
+    /// Keeps fjall's lock, because another open would delete the replaced files.
+    _keyspace: Keyspace,
     dir: PathBuf,
 }
 
 impl FjallSnapshot {
     fn rows(&self) -> StoredRows<'_> {
-        StoredRows { main: &self.main, results: self.results.as_ref(), snapshot: Some(&self.snapshot) }
+        StoredRows::Pinned(&self.trees)
     }
 
     fn read_error(&self, error: fjall::Error) -> StorageError {
@@ -298,7 +309,7 @@ impl StateSnapshot for FjallSnapshot {
         to: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        let range = ScanRange { from, to, order: ScanOrder::Ascending };
+        let range = ScanRange { from, to, order: ScanOrder::Ascending, loads_values: true };
         self.rows().scan(range, visit).map_err(|error| self.read_error(error))
     }
 
@@ -308,7 +319,10 @@ impl StateSnapshot for FjallSnapshot {
         to: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), StorageError> {
-        let range = ScanRange { from, to, order: ScanOrder::Descending };
+        let range = ScanRange { from, to, order: ScanOrder::Descending, loads_values: true };
         self.rows().scan(range, visit).map_err(|error| self.read_error(error))
     }
 }
+
+#[cfg(test)]
+mod tests;

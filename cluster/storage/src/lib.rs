@@ -35,6 +35,7 @@ mod preflight;
 mod reclaim;
 mod results;
 mod row;
+mod snapshots;
 mod tuning;
 mod watermark;
 

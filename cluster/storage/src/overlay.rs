@@ -36,7 +36,7 @@ pub use generation::{SWEEP_ROWS, Sweep, drop_rows, generations, load_rows};
 use generation::{join, prefix};
 pub use indexes::IndexSnapshot;
 pub use layer::SLOT_OVERHEAD_BYTES;
-use layer::{LAYERS, Layer, MergedLayers};
+use layer::{LAYERS, Layer, MergedLayers, Visit};
 use recent::RecentInvocations;
 pub use tables::TableSnapshot;
 pub use written::WrittenKeys;
@@ -232,6 +232,37 @@ impl Overlay {
     fn layers(&self) -> [Option<&Layer>; LAYERS] {
         [Some(&self.active), self.sealed.as_deref(), self.frozen.as_deref()]
     }
+
+    /// Visits the rows of the layers and those from `scan_base` in one order. The keys of `scan_base` have the prefix.
+    fn scan_merged(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut Visit<'_>,
+        scan_base: impl FnOnce(&[u8], &[u8], &mut Visit<'_>) -> Result<(), StorageError>,
+    ) -> Result<(), ReadError> {
+        if from >= to {
+            return Ok(());
+        }
+        let mut recent = Layer::default();
+        self.recent.copy_into(&mut recent, from, to);
+        let [active, sealed, frozen] = self.layers();
+        let mut upper = MergedLayers::of([Some(&recent), active, sealed, frozen], from, Bound::Excluded(to));
+        let mut flow = ControlFlow::Continue(());
+        let scanned = scan_base(&join(self.prefix, from), &join(self.prefix, to), &mut |full, value| {
+            let key = full.get(self.prefix.len()..).unwrap_or_default();
+            flow = upper.visit_below(key, visit);
+            if flow.is_continue() && !upper.take_hidden(key, visit, &mut flow) {
+                flow = visit(key, value);
+            }
+            flow
+        });
+        scanned.map_err(read_error)?;
+        if flow.is_continue() {
+            let _ = upper.visit_rest(visit);
+        }
+        Ok(())
+    }
 }
 
 impl RawView for Overlay {
@@ -252,28 +283,19 @@ impl RawView for Overlay {
         to: &[u8],
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
-        if from >= to {
-            return Ok(());
-        }
-        let mut recent = Layer::default();
-        self.recent.copy_into(&mut recent, from, to);
-        let [active, sealed, frozen] = self.layers();
-        let mut upper = MergedLayers::of([Some(&recent), active, sealed, frozen], from, Bound::Excluded(to));
-        let mut flow = ControlFlow::Continue(());
-        self.base
-            .scan(&join(self.prefix, from), &join(self.prefix, to), &mut |full, value| {
-                let key = full.get(self.prefix.len()..).unwrap_or_default();
-                flow = upper.visit_below(key, visit);
-                if flow.is_continue() && !upper.take_hidden(key, visit, &mut flow) {
-                    flow = visit(key, value);
-                }
-                flow
-            })
-            .map_err(read_error)?;
-        if flow.is_continue() {
-            let _ = upper.visit_rest(visit);
-        }
-        Ok(())
+        self.scan_merged(from, to, visit, |from, to, visit| self.base.scan(from, to, visit))
+    }
+
+    fn scan_keys(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
+        let unread = Bytes::new();
+        self.scan_merged(from, to, &mut |key, _| visit(key), |from, to, visit| {
+            self.base.scan_keys(from, to, &mut |key| visit(key, &unread))
+        })
     }
 }
 

@@ -42,11 +42,20 @@ impl Reclaimer {
             return;
         }
         let unused: Vec<_> = versions.drain(..unused).collect();
-        // Writers that outrun the thread must wait, or memory would grow.
-        join(thread);
-        // A failed start drops the versions here.
-        *thread = thread::Builder::new().name("abide-reclaim".into()).spawn(|| drop(unused)).ok();
+        drop_on(thread, unused);
     }
+
+    /// Frees a value that holds versions of its own.
+    pub(crate) fn free(&self, unused: impl Send + 'static) {
+        drop_on(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner).thread, unused);
+    }
+}
+
+fn drop_on(thread: &mut Option<JoinHandle<()>>, unused: impl Send + 'static) {
+    // Writers that outrun the thread must wait, or memory would grow.
+    join(thread);
+    // A failed start drops the value here.
+    *thread = thread::Builder::new().name("abide-reclaim".into()).spawn(|| drop(unused)).ok();
 }
 
 /// No file may be deleted after the store has released its lock.

@@ -33,7 +33,20 @@ pub trait StateStore: Send + Sync + 'static {
         visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
     ) -> Result<(), StorageError>;
 
-    /// Returns an immutable view. Drop it soon, because it keeps overwritten rows on disk.
+    /// As [`StateStore::scan`], but a store with files loads no value.
+    ///
+    /// # Errors
+    /// Any [`StorageError`] is fatal.
+    fn scan_keys(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        self.scan(from, to, &mut |key, _| visit(key))
+    }
+
+    /// Returns an immutable view. It keeps the files and the write buffers of this moment, but no later ones.
     ///
     /// # Errors
     /// Any [`StorageError`] is fatal.

@@ -159,6 +159,15 @@ impl StateStore for DriverStore {
         })
     }
 
+    fn scan_keys(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8]) -> ControlFlow<()>,
+    ) -> Result<(), StorageError> {
+        self.store.scan_keys(from, to, visit)
+    }
+
     fn snapshot(&self) -> Result<Box<dyn StateSnapshot>, StorageError> {
         self.store.snapshot()
     }

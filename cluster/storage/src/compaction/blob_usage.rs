@@ -37,35 +37,47 @@ impl StaleFile {
 #[derive(Default)]
 pub(super) struct SparseFiles {
     ids: BTreeSet<u64>,
-    /// Bytes that the merge must copy.
-    pub(super) live_bytes: u64,
-    /// The live bytes in the oldest quarter of all sparse files. A merge of the main keyspace copies those too.
-    pub(super) oldest_live_bytes: u64,
+    live_bytes: u64,
+    /// The live bytes in the oldest quarter of all sparse files, if fjall's merge copies those too.
+    oldest_live_bytes: u64,
     /// Whether any other file has no live row at all.
     pub(super) has_unused: bool,
 }
 
 impl SparseFiles {
-    /// Selects the emptiest files, until they have `live_bytes_max`.
-    pub(super) fn find(keyspace: &Keyspace, live_bytes_max: u64) -> fjall::Result<Self> {
+    /// Selects the emptiest files, until they have `live_bytes_soft_max`. It skips a file if the merge would then copy
+    /// more than `copied_bytes_max`.
+    pub(super) fn find(
+        keyspace: &Keyspace,
+        live_bytes_soft_max: u64,
+        copied_bytes_max: u64,
+        rewrites_oldest: bool,
+    ) -> fjall::Result<Self> {
         let mut files: Vec<(u64, StaleFile)> = stale_files(keyspace)?.into_iter().collect();
         let by_age: Vec<StaleFile> = files.iter().map(|(_, file)| *file).filter(StaleFile::is_sparse).collect();
-        let oldest_live_bytes = by_age[..by_age.len() / 4].iter().map(|file| file.live_bytes).sum();
+        let oldest = if rewrites_oldest { &by_age[..by_age.len() / 4] } else { &[] };
+        let oldest_live_bytes = oldest.iter().map(|file| file.live_bytes).sum();
 
         files.sort_by_key(|(_, file)| file.live_permille());
         let mut sparse = Self { oldest_live_bytes, ..Self::default() };
         let mut rows = 0;
         for (id, file) in files {
-            let is_full = sparse.live_bytes >= live_bytes_max || rows >= MOVED_ROWS_SOFT_MAX;
+            let is_full = sparse.live_bytes >= live_bytes_soft_max || rows >= MOVED_ROWS_SOFT_MAX;
+            let fits = sparse.copied_bytes() + file.live_bytes <= copied_bytes_max;
             if file.live_rows == 0 {
                 sparse.has_unused = true;
-            } else if !is_full && file.is_sparse() {
+            } else if !is_full && fits && file.is_sparse() {
                 sparse.ids.insert(id);
                 sparse.live_bytes += file.live_bytes;
                 rows += file.live_rows;
             }
         }
         Ok(sparse)
+    }
+
+    /// Returns an upper bound for the bytes of blobs that the merge copies.
+    pub(super) fn copied_bytes(&self) -> u64 {
+        self.live_bytes + self.oldest_live_bytes
     }
 
     pub(super) fn is_empty(&self) -> bool {

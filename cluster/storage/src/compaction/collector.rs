@@ -7,6 +7,10 @@
 //! Once a third of a keyspace is garbage, the collector therefore merges all its tables. That merge also copies the
 //! live rows out of the emptiest blob files. Each freed byte thus costs only a few written ones.
 //!
+//! A merge takes at most half of the free disk space. On a nearly full disk, the first merges therefore empty only a few
+//! files, and each makes room for a larger one. There the collector also starts earlier, once the garbage exceeds the
+//! free space.
+//!
 //! The main keyspace counts as garbage only what a merge has found, so its last changes stay until further writes.
 //!
 //! fjall's own merges wait meanwhile, and it slows down the writers after 20 flushes without a merge. The collector
@@ -106,8 +110,8 @@ impl SpaceUsage {
         }
     }
 
-    fn is_wasteful(&self, garbage_bytes_min: u64) -> bool {
-        self.stale + self.deleted >= garbage_bytes_min.max(self.total / 3)
+    fn garbage(&self) -> u64 {
+        self.stale + self.deleted
     }
 
     /// Ignores the deletions, because fjall's merges free them by themselves under load.
@@ -135,31 +139,48 @@ impl CollectorWorker {
     fn collect_until_stopped(&self) -> Result<std::convert::Infallible, StorageError> {
         loop {
             self.pause(CHECK_INTERVAL)?;
-            self.collect(Target { keyspace: &self.store.keyspace, results: None })?;
+            // A quiet store has no write that would release a closed snapshot.
+            self.store.reclaim();
+            self.collect(Target { keyspace: &self.store.keyspace, results: None }, || self.free_bytes())?;
             if let Some(results) = self.store.results.get() {
-                self.collect(Target { keyspace: &results.keyspace, results: Some(results) })?;
+                self.collect(Target { keyspace: &results.keyspace, results: Some(results) }, || self.free_bytes())?;
             }
         }
     }
 
     /// Performs the cheapest step that frees garbage, if the keyspace has enough of it.
-    fn collect(&self, target: Target<'_>) -> Result<(), StorageError> {
+    fn collect(
+        &self,
+        target: Target<'_>,
+        free_bytes: impl FnOnce() -> Result<u64, StorageError>,
+    ) -> Result<(), StorageError> {
         let usage = SpaceUsage::of(target);
-        if !usage.is_wasteful(self.garbage_bytes_min) {
+        if usage.garbage() < self.garbage_bytes_min {
             return Ok(());
         }
-        let sparse = SparseFiles::find(target.keyspace, COPIED_BYTES_SOFT_MAX.max(usage.tables));
+        let free_bytes = free_bytes()?;
+        if usage.garbage() < free_bytes.min(usage.total / 3) {
+            return Ok(());
+        }
+
+        let merged_bytes_max = free_bytes / 2;
+        let sparse = SparseFiles::find(
+            target.keyspace,
+            COPIED_BYTES_SOFT_MAX.max(usage.tables),
+            merged_bytes_max.saturating_sub(usage.tables),
+            target.results.is_none(),
+        );
         let sparse = sparse.map_err(|error| self.store.error(error))?;
         if sparse.has_unused {
             return self.delete_unused_files(target);
         }
-        if sparse.is_empty() && usage.deleted == 0 {
+        // The garbage may lie in files that are not worth a rewrite. A few deletions then justify no merge of all tables.
+        if sparse.is_empty() && usage.deleted < self.garbage_bytes_min / GARBAGE_MEMTABLES_MIN {
             return Ok(());
         }
 
-        let copied_by_fjall = if target.results.is_none() { sparse.oldest_live_bytes } else { 0 };
-        let merged_bytes = usage.tables + sparse.live_bytes + copied_by_fjall;
-        if !self.has_space_for(merged_bytes)? {
+        let merged_bytes = usage.tables + sparse.copied_bytes();
+        if merged_bytes > merged_bytes_max {
             return self.pause(FULL_DISK_PAUSE);
         }
         if usage.is_urgent() || self.are_writes_slow_for(merged_bytes)? {
@@ -169,11 +190,10 @@ impl CollectorWorker {
         Ok(())
     }
 
-    /// Returns whether a merge leaves at least half of the free space.
-    fn has_space_for(&self, merged_bytes: u64) -> Result<bool, StorageError> {
+    fn free_bytes(&self) -> Result<u64, StorageError> {
         let dir = &self.store.dir;
         let disk = rustix::fs::statvfs(dir).map_err(|error| StorageError::io("inspect", dir, error.into()))?;
-        Ok(disk.f_bavail.saturating_mul(disk.f_frsize) / 2 >= merged_bytes)
+        Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
     /// Waits as long as a merge would take, and returns whether it would have delayed no write.
@@ -222,13 +242,14 @@ impl CollectorWorker {
         Ok(())
     }
 
-    /// Waits until fjall knows that no snapshot is older than `seqno`. It checks that at the start of each flush.
+    /// Waits until no snapshot is older than `seqno`. Until then, a merge would only add files to the pinned ones.
     fn await_readers(&self, target: Target<'_>, seqno: SeqNo) -> Result<(), StorageError> {
-        let are_gone = || self.store.db.supervisor.snapshot_tracker.get_seqno_safe_to_gc() >= seqno;
+        let are_gone = || !self.store.has_readers_before(seqno);
         let mut pause = READER_PAUSE_MIN;
         while !are_gone() {
             // A busy store flushes by itself meanwhile.
             self.pause(pause)?;
+            self.store.reclaim();
             if !are_gone() {
                 self.flush(target)?;
             }
@@ -256,3 +277,6 @@ impl CollectorWorker {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -3,11 +3,13 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use fjall::{Guard, Keyspace, Readable as _, Slice, Snapshot};
+use fjall::{AbstractTree as _, SeqNo, Slice};
+use lsm_tree::{AnyTree, Guard as _, IterGuardImpl};
 
 use crate::compression::plain_row;
 use crate::long_keys::{self, KeyGroup, row_range};
 use crate::results;
+use crate::snapshots::{PinnedTrees, Trees};
 
 type Visitor<'a> = &'a mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>;
 
@@ -17,12 +19,14 @@ pub(super) enum ScanOrder {
     Descending,
 }
 
-/// The keys in `from..to`, and the order in which a scan visits them.
+/// The keys in `from..to`, and the way in which a scan visits them.
 #[derive(Clone, Copy)]
 pub(super) struct ScanRange<'a> {
     pub(super) from: &'a [u8],
     pub(super) to: &'a [u8],
     pub(super) order: ScanOrder,
+    /// Without this, the scan reads no blob and decompresses no row. Its visitor must ignore the values.
+    pub(super) loads_values: bool,
 }
 
 impl<'a> ScanRange<'a> {
@@ -56,14 +60,31 @@ impl<'a> ScanRange<'a> {
     }
 }
 
-pub(super) struct StoredRows<'a> {
-    pub(super) main: &'a Keyspace,
-    pub(super) results: Option<&'a Keyspace>,
-    /// `None` reads the newest rows.
-    pub(super) snapshot: Option<&'a Snapshot>,
+#[derive(Clone, Copy)]
+enum Space {
+    Main,
+    Results,
+}
+
+pub(super) enum StoredRows<'a> {
+    Newest(Trees<&'a AnyTree>),
+    Pinned(&'a PinnedTrees),
 }
 
 impl StoredRows<'_> {
+    /// Calls `read` with a tree and the moment to read it at. Returns `None` if the keyspace does not exist.
+    #[inline]
+    fn read<T>(&self, space: Space, read: impl FnOnce(&AnyTree, SeqNo) -> T) -> Option<T> {
+        let read_from = |trees: Trees<&AnyTree>, seqno| match space {
+            Space::Main => Some(read(trees.main, seqno)),
+            Space::Results => trees.results.map(|results| read(results, seqno)),
+        };
+        match self {
+            Self::Newest(trees) => read_from(*trees, SeqNo::MAX),
+            Self::Pinned(pinned) => pinned.read(read_from),
+        }
+    }
+
     pub(super) fn get(&self, key: &[u8]) -> fjall::Result<Option<Bytes>> {
         match long_keys::split(key) {
             Some((head, tail)) => Ok(self.group(head)?.get(tail)),
@@ -79,38 +100,34 @@ impl StoredRows<'_> {
     }
 
     fn row(&self, key: &[u8]) -> fjall::Result<Option<Slice>> {
-        let keyspace = if results::is_result(key) { self.results } else { Some(self.main) };
-        match (keyspace, self.snapshot) {
-            (None, _) => Ok(None),
-            (Some(keyspace), Some(snapshot)) => snapshot.get(keyspace, key),
-            (Some(keyspace), None) => keyspace.get(key),
-        }
+        let space = if results::is_result(key) { Space::Results } else { Space::Main };
+        Ok(self.read(space, |tree, seqno| tree.get(key, seqno)).unwrap_or(Ok(None))?)
     }
 
     /// Visits the keys of `range`. It seeks in a keyspace only once it has reached keys that this keyspace may have,
     /// because each seek can pass many tombstones.
     pub(super) fn scan(&self, range: ScanRange<'_>, visit: Visitor<'_>) -> fjall::Result<()> {
-        let Some(results) = self.results.filter(|_| range.may_have_results()) else {
-            return self.scan_keyspace(self.main, range, visit).map(drop);
-        };
-        let Some(end) = range.end_of_first_results() else { return self.scan_both(results, range, visit) };
+        if !range.may_have_results() {
+            return self.scan_keyspace(Space::Main, range, visit).map(drop);
+        }
+        let Some(end) = range.end_of_first_results() else { return self.scan_both(range, visit) };
 
         let (first, rest) = range.split_at(&end);
-        if self.scan_keyspace(results, first, visit)?.is_break() {
+        if self.scan_keyspace(Space::Results, first, visit)?.is_break() {
             return Ok(());
         }
-        self.scan_both(results, rest, visit)
+        self.scan_both(rest, visit)
     }
 
     /// Follows the main keyspace, and visits the results in each gap between its rows.
-    fn scan_both(&self, results: &Keyspace, range: ScanRange<'_>, visit: Visitor<'_>) -> fjall::Result<()> {
+    fn scan_both(&self, range: ScanRange<'_>, visit: Visitor<'_>) -> fjall::Result<()> {
         let mut previous: Option<Slice> = None;
-        let mut rows = self.rows(self.main, range);
+        let mut rows = self.rows(Space::Main, range);
         loop {
-            let next = rows.next().map(Guard::into_inner).transpose()?;
+            let next = rows.next().map(|row| load(row, range)).transpose()?;
             let rest = previous.as_ref().map_or(range, |key| range.split_at(key).1);
             let gap = next.as_ref().map_or(rest, |(key, _)| rest.split_at(key).0);
-            if gap.may_have_results() && self.scan_keyspace(results, gap, visit)?.is_break() {
+            if gap.may_have_results() && self.scan_keyspace(Space::Results, gap, visit)?.is_break() {
                 return Ok(());
             }
 
@@ -122,14 +139,9 @@ impl StoredRows<'_> {
         }
     }
 
-    fn scan_keyspace(
-        &self,
-        keyspace: &Keyspace,
-        range: ScanRange<'_>,
-        visit: Visitor<'_>,
-    ) -> fjall::Result<ControlFlow<()>> {
-        for row in self.rows(keyspace, range) {
-            let (key, value) = row.into_inner()?;
+    fn scan_keyspace(&self, space: Space, range: ScanRange<'_>, visit: Visitor<'_>) -> fjall::Result<ControlFlow<()>> {
+        for row in self.rows(space, range) {
+            let (key, value) = load(row, range)?;
             if visit_row(&key, value, range, visit)?.is_break() {
                 return Ok(ControlFlow::Break(()));
             }
@@ -138,17 +150,24 @@ impl StoredRows<'_> {
     }
 
     /// Returns the fjall rows that hold the keys of `range`, in its order.
-    fn rows(&self, keyspace: &Keyspace, range: ScanRange<'_>) -> impl Iterator<Item = Guard> + use<> {
-        let ScanRange { from, to, order } = range;
-        let mut rows = (from < to).then(|| match self.snapshot {
-            Some(snapshot) => snapshot.range::<&[u8], _>(keyspace, row_range(from, to)),
-            None => keyspace.range::<&[u8], _>(row_range(from, to)),
-        });
+    ///
+    /// The tree's iterator keeps its own version. That of a keyspace would also keep all later ones.
+    fn rows(&self, space: Space, range: ScanRange<'_>) -> impl Iterator<Item = IterGuardImpl> + use<> {
+        let ScanRange { from, to, order, .. } = range;
+        let seek = |tree: &AnyTree, seqno| tree.range::<&[u8], _>(row_range(from, to), seqno, None);
+        let mut rows = if from < to { self.read(space, seek) } else { None };
         std::iter::from_fn(move || match order {
             ScanOrder::Ascending => rows.as_mut()?.next(),
             ScanOrder::Descending => rows.as_mut()?.next_back(),
         })
     }
+}
+
+/// Returns the key and the stored value of a row. The value is empty if the scan does not need it.
+fn load(row: IterGuardImpl, range: ScanRange<'_>) -> fjall::Result<(Slice, Slice)> {
+    // The value of a group holds its keys.
+    let (key, value) = row.into_inner_if(|key| range.loads_values || long_keys::split(key).is_some())?;
+    Ok((key, value.unwrap_or_default()))
 }
 
 /// Visits the keys of `range` that one fjall row holds.

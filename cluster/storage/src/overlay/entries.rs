@@ -92,7 +92,7 @@ struct ObjectEntries {
 }
 
 impl Overlay {
-    /// Returns the current entries of `object`. Drop the view soon, because it keeps overwritten rows on disk.
+    /// Returns the current entries of `object`. Drop the view soon, because it keeps replaced files on disk.
     ///
     /// # Errors
     /// [`ReadError`] when the store has failed.

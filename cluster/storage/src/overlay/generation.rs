@@ -46,7 +46,7 @@ impl Sweep {
     /// Removes up to [`SWEEP_ROWS`] rows. Returns whether more may remain.
     pub fn step(&mut self, store: &dyn StateStore) -> Result<bool, StorageError> {
         let mut deletions: Vec<StateWrite> = Vec::new();
-        store.scan(&self.from, &self.to, &mut |key, _| {
+        store.scan_keys(&self.from, &self.to, &mut |key| {
             deletions.push((key.into(), None));
             if deletions.len() < SWEEP_ROWS { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
@@ -64,7 +64,7 @@ pub fn generations(store: &dyn StateStore) -> Result<Vec<(u32, u8)>, StorageErro
     let mut from = Vec::new();
     loop {
         let mut next = None;
-        store.scan(&from, &end([0xFF; 2]), &mut |key, _| {
+        store.scan_keys(&from, &end([0xFF; 2]), &mut |key| {
             next = key.first_chunk::<2>().copied();
             ControlFlow::Break(())
         })?;
