@@ -1,12 +1,8 @@
-use abide::{CatchUp, Schedule};
+use abide::Schedule;
 
 /// Runs daily at 23:00 Berlin time.
 pub fn closing() -> Schedule {
-    Schedule::cron("closing", "0 23 * * *")
-        .zone("Europe/Berlin")
-        .call("Till", "close_day")
-        .key("main")
-        .catch_up(CatchUp::One)
+    Schedule::cron("closing", "0 23 * * *").zone("Europe/Berlin").call("Till", "close_day").key("main")
 }
 
 #[cfg(test)]

@@ -19,6 +19,8 @@ pub enum ScheduleStatus {
     Paused,
     /// The schedule has no future runs.
     Over,
+    /// The code no longer declares the schedule, so it starts no runs.
+    Retired,
     /// A status of a later build.
     #[serde(other)]
     Unknown,
@@ -31,6 +33,7 @@ impl ScheduleStatus {
             Self::Waiting => "waiting",
             Self::Paused => "paused",
             Self::Over => "over",
+            Self::Retired => "retired",
             Self::Unknown => "unknown",
         }
     }
@@ -41,9 +44,9 @@ impl ScheduleStatus {
 #[serde(rename_all = "kebab-case")]
 pub enum CatchUp {
     /// Skip the missed runs.
-    #[default]
     Skip,
     /// Run once for all missed runs.
+    #[default]
     One,
     /// Run once for each missed run.
     All,
@@ -93,6 +96,9 @@ pub struct Schedule {
     pub id: String,
     /// The current status.
     pub status: ScheduleStatus,
+    /// Whether a running program declares the schedule. It can then be paused, but not edited or deleted.
+    #[serde(default)]
+    pub declared: bool,
     /// The timing rule as text.
     pub spec: String,
     /// A cron expression.

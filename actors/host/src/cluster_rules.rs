@@ -19,6 +19,7 @@ pub struct ClusterRules(Arc<RulesInForce>);
 struct RulesInForce {
     state_bytes_max: AtomicU64,
     has_random_secrets: AtomicBool,
+    has_timer_rules: AtomicBool,
     peer_rules: PeerRules,
 }
 
@@ -27,6 +28,7 @@ impl Default for RulesInForce {
         Self {
             state_bytes_max: Quotas::IMPLIED.state_bytes.into(),
             has_random_secrets: false.into(),
+            has_timer_rules: false.into(),
             peer_rules: PeerRules::default(),
         }
     }
@@ -54,6 +56,11 @@ impl ClusterRules {
 
     pub fn set_level(&self, level: FeatureLevel) {
         self.0.has_random_secrets.store(level.has(level::RANDOM_SECRETS), Ordering::Relaxed);
+        self.0.has_timer_rules.store(level.has(level::TIMER_RULES), Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_timer_rules(&self) -> bool {
+        self.0.has_timer_rules.load(Ordering::Relaxed)
     }
 
     /// Makes the random numbers of a new invocation and of its later parts unpredictable, if every node supports that.

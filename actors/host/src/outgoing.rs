@@ -1,7 +1,7 @@
 //! Resolves the sends and calls of handlers into invocations, using this node's registry.
 
 mod size;
-mod timer;
+pub(crate) mod timer;
 
 use abide_model::collection::WriteEntries;
 use abide_model::command::{FlowMessage, Invoke};
@@ -10,6 +10,7 @@ use abide_model::limits::REPEATED_ARGUMENT_BYTES_MAX;
 use abide_model::protocol::scope::{self, Scope};
 use abide_model::protocol::{Call, Code, Failure, OneWayCall, RawMessage};
 use abide_model::scope_rule;
+use abide_model::timer::{SendExtension, TimerRule};
 use abide_model::transaction;
 use abide_sdk::host::OutgoingSend;
 use abide_sdk::service::Kind;
@@ -62,7 +63,7 @@ pub(crate) fn send<P: Port>(env: &Env<P>, caller: InvocationId, send: OutgoingSe
         one_way: true,
         home: None,
     };
-    resolve(env, caller, callee, request)
+    resolve_send(env, caller, callee, request, send.timer_rule)
 }
 
 /// Attaches the callee's invocation to a call or send of a flow.
@@ -118,7 +119,8 @@ pub(crate) fn message<P: Port>(
                 one_way: true,
                 home: None,
             };
-            Some(resolve(env, caller, callee, request)?)
+            let SendExtension { rule } = message.decode().map_err(malformed)?;
+            Some(resolve_send(env, caller, callee, request, rule)?)
         }
         Code::WRITE_ENTRIES | Code::STEP_OUTPUT => {
             let WriteEntries { changes } = message.decode().map_err(malformed)?;
@@ -131,6 +133,20 @@ pub(crate) fn message<P: Port>(
         callee.input = Bytes::new();
     }
     Ok(FlowMessage { callee: callee.map(Box::new), ..FlowMessage::from(message) })
+}
+
+fn resolve_send<P: Port>(
+    env: &Env<P>,
+    caller: InvocationId,
+    callee: Callee<'_>,
+    request: HandlerRequest,
+    timer_rule: Option<Box<TimerRule>>,
+) -> Result<Invoke, Failure> {
+    let mut invoke = resolve(env, caller, callee, request)?;
+    if let Some(rule) = timer_rule {
+        timer::set_rule(&mut invoke, rule, &env.settings.cluster_rules)?;
+    }
+    Ok(invoke)
 }
 
 fn resolve<P: Port>(

@@ -202,7 +202,10 @@ fn run_turn<P: Port>(
     }
     let unique: Vec<_> = service.unique.iter().filter(|index| sets_value(&changes, baseline, index)).cloned().collect();
     let sends = sends.into_iter().map(|send| outgoing::send(env, request.id, send));
-    let mut sends = sends.collect::<Result<Vec<_>, _>>().map_err(TurnError::Failed)?;
+    let mut sends = sends.collect::<Result<Vec<_>, _>>().map_err(|failure| match failure.code {
+        outgoing::timer::UNAVAILABLE => TurnError::Broken(AttemptFault::missing(failure)),
+        _ => TurnError::Failed(failure),
+    })?;
     prepare_sends(env, service, handler, request, &mut sends);
     if !cancels.is_empty() {
         record_order(&mut sends, &cancels);

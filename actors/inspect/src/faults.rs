@@ -21,6 +21,8 @@ pub struct Fault {
     pub since: Option<Time>,
     /// The message of one failure.
     pub message: String,
+    /// Whether a program has declared the schedule.
+    pub was_declared: bool,
 }
 
 /// Faults, and the encoded key of the last row if more may follow.
@@ -44,7 +46,14 @@ pub fn letter_faults(view: &dyn RawView, last: Option<&[u8]>) -> Result<FaultPag
                 has_budget = inputs.take(letter.input.len());
                 let message = letter.failure.unwrap_or_default().message;
                 let since = Some(time(letter.failed_at));
-                found.push(Fault { name, count: bounds.count, dropped: bounds.dropped, since, message });
+                found.push(Fault {
+                    name,
+                    count: bounds.count,
+                    dropped: bounds.dropped,
+                    since,
+                    message,
+                    was_declared: false,
+                });
             }
         }
         Ok(if has_budget { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
@@ -62,6 +71,7 @@ pub fn schedule_faults(view: &dyn RawView, last: Option<&[u8]>) -> Result<FaultP
     let last = visit::<Schedules>(view, &last.map_or(first, key_after), &to, &mut Budget::default(), |_, row| {
         if !row.paused && is_failing(&row) {
             found.push(Fault {
+                was_declared: row.definition.as_ref().is_some_and(|definition| definition.declared),
                 name: row.definition.unwrap_or_default().name,
                 count: row.failed,
                 dropped: 0,

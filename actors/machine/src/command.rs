@@ -19,6 +19,7 @@ mod meta;
 mod outbox_ack;
 mod schedule;
 mod signal;
+mod timer_run;
 mod turn;
 
 use abide_model::command::{Body, Command};
@@ -43,6 +44,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, command: Command) -> Result<(), ReadError
         Some(Body::Signal(signal)) => signal::apply(txn, request, signal),
         Some(Body::Control(control)) => control::apply(txn, request, &control),
         Some(Body::FireTimers(_)) => fire_timers::apply(txn),
+        Some(Body::TimerRun(run)) => timer_run::apply(txn, *run),
         Some(Body::Deliver(delivery)) => deliver::apply(txn, delivery),
         Some(Body::OutboxAck(ack)) => outbox_ack::apply(txn, ack),
         Some(Body::Letter(order)) => letter::apply(txn, request, &order),

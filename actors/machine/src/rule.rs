@@ -23,6 +23,7 @@
 //! | messages | [`route`] | delivers a message within the partition, or puts it into the outbox |
 //! | | [`call_cycle`] | refuses a call to a key that its own call chain holds |
 //! | time | [`named_timer`] | replaces or withdraws an object's named timer |
+//! | | [`repeating_timer`] | starts the runs of an object's cron job, and ends it with the object |
 //! | | [`schedule`] | stores schedules, and starts their runs |
 //! | | [`expiry`] | removes expired data, and drives the work that takes several commands |
 //! | state | [`state`] | writes the fields of an object, with their version and TTL |
@@ -92,6 +93,7 @@ pub(crate) mod promise;
 pub(crate) mod receipt;
 pub(crate) mod refusal;
 pub(crate) mod removal;
+pub(crate) mod repeating_timer;
 pub(crate) mod replay_boundary;
 pub(crate) mod retained_result;
 pub(crate) mod retries;

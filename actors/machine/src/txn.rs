@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 
 use abide_model::command::OutboxMessage;
 use abide_model::effect::Effect;
-use abide_model::id::{InvocationId, Millis, PartitionId};
+use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
 use abide_model::level;
 use abide_model::limits::{NUMBERS_SKIPPED_MIN, SCANNED_BYTES_PER_COMMAND_SOFT_MAX};
 use abide_model::quota::Quotas;
@@ -64,6 +64,8 @@ pub(crate) struct Txn<'v> {
     transition: &'v mut Transition,
     /// Messages to this partition, handled before the command ends.
     pub(crate) local: VecDeque<OutboxMessage>,
+    /// The objects whose repeating timers end before the command does.
+    pub(crate) deleted_objects: Vec<ObjectId>,
     /// The journal entries of the invocations that this command has killed.
     pub(crate) killed_entries: usize,
 }
@@ -100,6 +102,7 @@ impl<'v> Txn<'v> {
             writes: PendingWrites::in_buffer(std::mem::take(&mut transition.writes)),
             transition,
             local: VecDeque::new(),
+            deleted_objects: Vec::new(),
             killed_entries: 0,
         }
     }

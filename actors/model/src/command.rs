@@ -60,7 +60,10 @@ pub struct Command {
     /// The number that the proposing node uses to find the waiting caller; 0 if there is none.
     #[prost(uint64, tag = "1")]
     pub request: u64,
-    #[prost(oneof = "Body", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 25, 26, 27, 28, 29")]
+    #[prost(
+        oneof = "Body",
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 25, 26, 27, 28, 29, 35"
+    )]
     pub body: Option<Body>,
 }
 
@@ -131,6 +134,9 @@ pub enum Body {
     /// Since level 15.
     #[prost(message, tag = "29")]
     Activate(ActiveBuildRow),
+    /// Since level 17.
+    #[prost(message, boxed, tag = "35")]
+    TimerRun(Box<crate::timer::TimerRun>),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -348,10 +354,13 @@ pub struct Invoke {
     /// For one of [`Turn::sends`], the number of [`Turn::cancels`] that precede it. Never set before level 14.
     #[prost(uint32, tag = "18")]
     pub earlier_cancels: u32,
-    /// Whether this is a [named timer](crate::timer). `idempotency_key` then holds its name, and the id is fresh. Never
-    /// set before level 14.
+    /// Whether this is a [named timer](crate::timer). `idempotency_key` then holds its name, and the id is fresh. The
+    /// run of a repeating timer has no name. Never set before level 14.
     #[prost(bool, tag = "19")]
     pub is_timer: bool,
+    /// Present for a named timer with a cron expression.
+    #[prost(message, optional, boxed, tag = "30")]
+    pub timer_rule: Option<Box<crate::timer::TimerRule>>,
     /// Random number that all copies of one client request share, where other requests can have the same id; 0
     /// otherwise. The rules ignore it.
     #[prost(fixed64, tag = "20")]

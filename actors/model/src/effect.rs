@@ -143,6 +143,12 @@ pub enum Effect {
         schedule: ScheduleId,
         row: Box<ScheduleRow>,
     },
+    /// A repeating timer is due. The leader proposes a [`crate::timer::TimerRun`]. Repeated until one is applied.
+    RepeatingTimerDue {
+        timer: InvocationId,
+        /// The log time.
+        at: Millis,
+    },
     TimerFired {
         due: Millis,
         /// Log time at which it fired.

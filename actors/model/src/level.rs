@@ -39,6 +39,8 @@ pub const REQUEST_DIGESTS: u8 = LEVEL_17;
 pub const RETAINED_CANCELLATIONS: u8 = LEVEL_17;
 /// The promises of a workflow key without a run expire.
 pub const EARLY_PROMISE_EXPIRY: u8 = LEVEL_17;
+/// A named timer has its [cron expression](crate::timer::TimerRule), and can repeat.
+pub const TIMER_RULES: u8 = LEVEL_17;
 /// The result of a transaction keeps the white space after the value of every part.
 pub const SPACED_RESULTS: u8 = LEVEL_17;
 /// A command's timers, expiries and wake-ups end at [`crate::limits::SCANNED_BYTES_PER_COMMAND_SOFT_MAX`].

@@ -168,6 +168,8 @@ pub const SCHEDULE_SPEC_BYTES_MAX: usize = 256;
 pub const SCHEDULE_PERIOD_MS_MIN: u64 = 1_000;
 /// Largest input of a schedule, in bytes: [`SCHEDULE_CATCH_UP_MAX`] runs with it enter the log at once.
 pub const SCHEDULE_INPUT_BYTES_MAX: usize = 64 << 10;
+/// Maximum repeating timers of one object. The command that deletes the object ends them all.
+pub const REPEATING_TIMERS_MAX: usize = 100;
 /// Maximum bytes of a schedule's last fault that are kept for display.
 pub const SCHEDULE_FAULT_BYTES_MAX: usize = 512;
 /// Maximum partitions of a cluster. The next id belongs to [`crate::id::PartitionId::META`].

@@ -73,6 +73,7 @@
 //! | 4A | [`ImportAliases`] | an id on that source | the id of the same invocation here |
 //! | 4B | [`TransactionLines`] | invocation, or the anchor of a line | its neighbours among the waiting transactions |
 //! | 4C | [`Results`] | expiry u64, invocation | the retained result of a completed invocation |
+//! | 52 | [`RepeatingTimers`] | service, key | the object's repeating timers |
 
 mod encoding;
 mod fields;
@@ -109,7 +110,7 @@ use crate::permit::{Claimant, LimitId, LimitRow, PermitKey, PermitRow};
 use crate::raw::{ReadError, RowKey};
 use crate::scope_rule::ScopeRulesRow;
 use crate::subscription::{SourceId, SourceRow, SubscriptionsRow};
-use crate::timer::NamedTimerRow;
+use crate::timer::{NamedTimerRow, RepeatingTimersRow};
 use crate::transaction::{LaterPartsRow, LineRow, PreparedRow};
 pub use fields::*;
 pub use listing::*;
@@ -648,6 +649,13 @@ table! {
     NamedTimers, 0x36, "named timers", InvocationId => NamedTimerRow,
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
     |key, _value| RowOwner::invocation(*key)
+}
+table! {
+    /// Since level 17.
+    RepeatingTimers, 0x52, "repeating timers", ObjectId => RepeatingTimersRow,
+    |key, out| { out.text(&key.service); out.text(&key.key); },
+    |parts| { Some(ObjectId { service: parts.text()?, key: parts.text()? }) },
+    |key, _value| RowOwner::object(key)
 }
 
 table! {

@@ -179,6 +179,8 @@ impl Driver {
         let budgets = AttemptBudgets::shared(&settings, registry, count, move |driver| queues.wake(driver));
         let shared = Shared { settings, cluster, metrics, siblings, board: StatusBoard::new(count), budgets, relayer };
         let Shared { settings, cluster, metrics, .. } = &shared;
+        // A leader skips the schedules that its program lacks, so it needs these names before it starts.
+        cluster.own_names().add_bound(registry);
         if !settings.meta {
             // Without peers, all rules of this build apply.
             host.cluster_rules().set_level(FeatureLevel(abide_model::codec::features()));
@@ -709,6 +711,7 @@ impl Driver {
             // Only the log reports it.
             Effect::DeadLetter { .. } => {}
             Effect::ScheduleDue { schedule, .. } => due.add_schedule(schedule),
+            Effect::RepeatingTimerDue { timer, at } => due.add_repeating_timer(timer, at),
             Effect::TimerFired { due: due_at, at } => due.count_fired_timer(due_at, at),
             Effect::Warn(warning) => host.handle().containment().warn(&warning, crate::clock::now()),
             Effect::InterruptedSteps(interrupted) => report_interruption(*interrupted, host),

@@ -3,17 +3,20 @@
 mod check;
 mod run;
 mod state;
+mod timer_run;
 mod write;
 
 pub use abide_model::command::{CatchUp, Overlap};
 
 use abide_model::id::{InvocationId, Millis, ScheduleId};
 use abide_model::protocol::Header;
+use abide_model::table::ScheduleRow;
 use abide_schedule::Spec;
 use bytes::Bytes;
 use serde::Serialize;
 
 pub use check::check_name;
+pub(crate) use check::is_same_job;
 pub(crate) use run::{Runner, schedule_command, zone_offset};
 pub use state::{ScheduleSettings, ScheduleState};
 pub use write::ScheduleWrite;
@@ -98,7 +101,7 @@ impl Schedule {
             key: None,
             input: Bytes::new(),
             headers: Vec::new(),
-            catch_up: CatchUp::Skip,
+            catch_up: CatchUp::One,
             overlap: Overlap::Allow,
             paused: false,
             fault: None,
@@ -151,7 +154,7 @@ impl Schedule {
         self
     }
 
-    /// Sets the policy for missed runs. By default they are skipped.
+    /// Sets the policy for missed runs. By default one late run stands for all of them.
     #[must_use]
     pub fn catch_up(mut self, policy: CatchUp) -> Self {
         self.catch_up = policy;
@@ -263,27 +266,35 @@ pub struct ScheduleDetails {
 }
 
 impl ScheduleDetails {
+    /// Describes a stored schedule. `is_declared` tells whether a running program declares a name.
+    pub(crate) fn new(id: ScheduleId, row: ScheduleRow, is_declared: impl FnOnce(&str) -> bool) -> Self {
+        let declared = row.definition.as_ref().is_some_and(|definition| is_declared(&definition.name));
+        let was_declared = row.definition.as_ref().is_some_and(|definition| definition.declared);
+        Self { id, row: ScheduleState { declared, retired: was_declared && !declared, ..row.into() } }
+    }
+
     /// Returns the rule and target.
     #[must_use]
     pub fn definition(&self) -> ScheduleSettings {
         self.row.definition.clone().unwrap_or_default()
     }
 
-    /// Returns up to `count` due times after `now`. There are none if the schedule is paused or its rule cannot be
-    /// parsed.
+    /// Returns up to `count` due times after `now`. There are none if the schedule is paused or retired, or if its
+    /// rule cannot be parsed.
     #[must_use]
     pub fn upcoming(&self, now: Millis, count: usize) -> Vec<Millis> {
         let spec = self.row.definition.as_ref().and_then(|definition| definition.spec.parse::<Spec>().ok());
-        let Some(spec) = spec.filter(|_| self.row.due != 0 && !self.row.paused) else { return Vec::new() };
+        let Some(spec) = spec.filter(|_| self.status() == "waiting") else { return Vec::new() };
         let due = Some(Millis(self.row.due)).filter(|due| *due > now);
         let after = due.unwrap_or(now);
         due.into_iter().chain(spec.upcoming(after)).take(count).collect()
     }
 
-    /// Returns `paused`, `over` (never due again) or `waiting`.
+    /// Returns `retired` (no longer declared), `paused`, `over` (never due again) or `waiting`.
     #[must_use]
     pub fn status(&self) -> &'static str {
         match &self.row {
+            row if row.retired => "retired",
             row if row.paused => "paused",
             row if row.due == 0 => "over",
             _ => "waiting",

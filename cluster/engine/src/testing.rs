@@ -431,7 +431,9 @@ impl World {
     #[must_use]
     pub fn schedule(&self, name: &str) -> Option<ScheduleDetails> {
         let machine = self.inner.machine.borrow();
-        machine.driver().inspect().schedule(ScheduleId::of(name)).expect("the model disk can be read")
+        let id = ScheduleId::of(name);
+        let row = machine.driver().inspect().schedule(id).expect("the model disk can be read")?;
+        Some(ScheduleDetails::new(id, row, |name| machine.declares_schedule(name)))
     }
 
     /// Returns the invocations that have not completed.

@@ -249,6 +249,12 @@ fn body(target: Option<HandlerTarget>, rule: TimingArgs, options: RunArgs) -> Re
 
 fn edit_in_editor(context: &CliContext, name: &str, if_version: Option<String>) -> Result<(), CliError> {
     let schedule = context.admin.get::<ScheduleDetails>(&path(name))?;
+    // The node would refuse the change, but only after the user has typed it.
+    if schedule.schedule.declared {
+        let text =
+            format!("schedule `{name}` is declared in the program's code: change it there and deploy, or pause it");
+        return Err(CliError::Usage(text));
+    }
     let before = editable(&schedule);
     let edited = edit("schedule", &before)?;
     let (set, gone) = difference(&before, &edited.document);

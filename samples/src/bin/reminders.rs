@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use abide::{CatchUp, Schedule};
+use abide::Schedule;
 use samples::reminders::Reminders;
 
 #[global_allocator]
@@ -10,11 +10,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     // Runs at 07:00 Berlin time all year. After downtime, one run replaces all missed ones.
-    let digest = Schedule::cron("digest-ada", "0 7 * * *")
-        .zone("Europe/Berlin")
-        .call("Reminders", "digest")
-        .key("ada")
-        .catch_up(CatchUp::One);
+    let digest = Schedule::cron("digest-ada", "0 7 * * *").zone("Europe/Berlin").call("Reminders", "digest").key("ada");
     abide::Server::builder()
         .bind::<Reminders>()
         .schedule(digest)

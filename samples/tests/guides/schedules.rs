@@ -37,11 +37,7 @@ impl Report {
 
 // ANCHOR: cron
 fn server() -> ServerBuilder {
-    let nightly = Schedule::cron("nightly", "0 3 * * *")
-        .zone("Europe/Berlin")
-        .call("Report", "make")
-        .key("sales")
-        .catch_up(CatchUp::One);
+    let nightly = Schedule::cron("nightly", "0 3 * * *").zone("Europe/Berlin").call("Report", "make").key("sales");
     Server::builder().bind::<Report>().schedule(nightly)
 }
 // ANCHOR_END: cron
@@ -70,7 +66,9 @@ fn hourly(handler: &str) -> Schedule {
 
 #[test]
 fn catch_up_policy_selects_the_missed_runs() {
-    for (schedule, runs) in [(hourly("make"), 0), (hourly("make").catch_up(CatchUp::All), 3)] {
+    for (schedule, runs) in
+        [(hourly("make").catch_up(CatchUp::Skip), 0), (hourly("make"), 1), (hourly("make").catch_up(CatchUp::All), 3)]
+    {
         World::builder().bind::<Report>().schedule(schedule).run(async |world| {
             world.down_for(HOUR * 7 / 2).await;
             world.settle().await;

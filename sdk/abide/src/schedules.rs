@@ -37,7 +37,8 @@ impl Schedules {
     ///
     /// # Errors
     /// [`EngineError::Invalid`] if the schedule is invalid. [`EngineError::UnknownService`] or
-    /// [`EngineError::UnknownHandler`] if its target does not exist.
+    /// [`EngineError::UnknownHandler`] if its target does not exist. [`EngineError::Refused`] with a conflict if this
+    /// would change a schedule that a running program declares.
     pub async fn put(&self, schedule: Schedule) -> Result<(), EngineError> {
         self.0.schedules().put(schedule).await
     }
@@ -85,7 +86,7 @@ impl Schedules {
     /// Deletes a schedule. Runs in progress continue.
     ///
     /// # Errors
-    /// [`EngineError::UnknownSchedule`].
+    /// [`EngineError::UnknownSchedule`]. [`EngineError::Refused`] with a conflict if a running program declares it.
     pub async fn delete(&self, name: &str) -> Result<(), EngineError> {
         self.0.schedules().delete(name).await
     }

@@ -145,13 +145,14 @@ impl ServerBuilder {
     }
 
     /// Declares a schedule, which the node creates or updates at every start. An unchanged schedule is left alone, so
-    /// it catches up on missed runs and stays paused if an operator paused it. A schedule that is no longer declared
-    /// remains until it is deleted, and the node reports it as a problem. If two declarations have the same name, the
-    /// last one wins.
+    /// it catches up on missed runs and stays paused if an operator paused it. Operators cannot edit or delete it. A
+    /// schedule that is no longer declared starts no further run. If two declarations have the same name, the last one
+    /// wins.
     #[must_use]
     pub fn schedule(mut self, schedule: Schedule) -> Self {
         self.schedules.retain(|known| known.name != schedule.name);
         self.schedules.push(schedule);
+        self.registry = self.registry.__declare_schedules(self.schedules.iter().map(|known| known.name.as_str()));
         self
     }
 

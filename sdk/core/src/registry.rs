@@ -4,7 +4,7 @@ mod dependencies;
 mod names;
 
 use std::any::{Any, TypeId, type_name};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -27,6 +27,8 @@ struct RegistryState {
     /// The bound and the deployed services.
     current: RwLock<Arc<Catalog>>,
     revision: AtomicU64,
+    /// The names of the schedules that the program declares.
+    schedules: BTreeSet<String>,
     conflict: Option<String>,
 }
 
@@ -186,6 +188,12 @@ impl Registry {
         self.0.bound.kept.values()
     }
 
+    /// Returns the names of the schedules that the program declares.
+    #[doc(hidden)]
+    pub fn declared_schedules(&self) -> impl Iterator<Item = &str> {
+        self.0.schedules.iter().map(String::as_str)
+    }
+
     /// Returns a counter that increases with every change, so that caches can detect that they are stale.
     #[must_use]
     pub fn revision(&self) -> u64 {
@@ -233,6 +241,7 @@ pub struct RegistryBuilder {
     /// The bound types, by service name and kept version.
     types: BTreeMap<(&'static str, Option<&'static str>), (TypeId, &'static str)>,
     dependencies: Dependencies,
+    schedules: BTreeSet<String>,
     conflict: Option<String>,
 }
 
@@ -324,6 +333,14 @@ impl RegistryBuilder {
         self
     }
 
+    /// Records the names of the program's schedules. A leader needs them before it fires any stored schedule.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn __declare_schedules<'a>(mut self, names: impl IntoIterator<Item = &'a str>) -> Self {
+        self.schedules = names.into_iter().map(str::to_owned).collect();
+        self
+    }
+
     /// Adds an erased service, replacing any service of the same name.
     #[must_use]
     pub fn with(mut self, service: Arc<dyn Executable>) -> Self {
@@ -361,7 +378,7 @@ impl RegistryBuilder {
     /// Builds the registry.
     #[must_use]
     pub fn build(self) -> Registry {
-        let Self { services, constructors, kept, dependencies, mut conflict, .. } = self;
+        let Self { services, constructors, kept, dependencies, schedules, mut conflict, .. } = self;
         let mut bound = Catalog { services, ..Catalog::default() };
         let mut chosen = BTreeMap::new();
         for ((service, version), binding) in kept {
@@ -390,6 +407,7 @@ impl RegistryBuilder {
             current: RwLock::new(Arc::new(bound.clone())),
             bound,
             revision: AtomicU64::new(0),
+            schedules,
             conflict,
         }))
     }

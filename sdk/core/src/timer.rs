@@ -67,7 +67,7 @@ impl<T: DeserializeOwned + 'static, E: HandlerError> Request<FlowCaller, T, E> {
 
 impl Turn {
     /// Cancels the timer `name` of the object `T` with this key when the turn commits. Does nothing if the timer is not
-    /// set or has started.
+    /// set or has started. A repeating timer starts no further run.
     pub fn cancel_timer<T: Keyed>(&self, key: impl Into<String>, name: &str) {
         self.cancel(InvocationId::timer_alias(T::NAME, &key.into(), name));
     }

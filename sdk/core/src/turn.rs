@@ -45,6 +45,8 @@ pub struct OutgoingSend {
     pub idempotency_key: Option<String>,
     /// Request headers for the callee.
     pub headers: Vec<Header>,
+    /// The cron expression of a named timer.
+    pub timer_rule: Option<Box<abide_model::timer::TimerRule>>,
 }
 
 /// A cancellation and its place among the turn's sends.

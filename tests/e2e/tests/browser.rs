@@ -36,6 +36,12 @@ async fn trouble() -> Option<(Program, Process, Browser)> {
     Some((program, process, browser))
 }
 
+/// Creates the schedule `yearly-report`. Unlike the one that the sample declares, it can be edited.
+async fn add_schedule(process: &Process) {
+    let body = r#"{"cron":"0 6 1 1 *","service":"Report","handler":"make","input":3}"#;
+    process.admin.request(hyper::Method::PUT, "/schedules/yearly-report").body(body).ok::<Value>().await;
+}
+
 async fn repeat(count: usize, status: u16, request: impl Fn(usize) -> e2e::Sent) {
     for numbers in (0..count).collect::<Vec<_>>().chunks(50) {
         for answer in join_all(numbers.iter().map(|number| request(*number).expect())).await {

@@ -290,7 +290,7 @@ impl PartitionModel {
             Some(Body::Schedule(command)) => return self.apply_schedule(*command),
             Some(Body::Erasure(command)) => self.apply_erasure(*command),
             Some(Body::Index(command)) => self.unique.apply_index(&command),
-            Some(Body::Meta(_) | Body::Import(_) | Body::Feed(_) | Body::Ingest(_)) | None => {}
+            Some(Body::Meta(_) | Body::Import(_) | Body::Feed(_) | Body::Ingest(_) | Body::TimerRun(_)) | None => {}
         }
         Ok(())
     }

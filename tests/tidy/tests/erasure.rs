@@ -27,6 +27,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("Mailboxes", Follows(&["Invocations"])),
     ("Timers", Follows(&["Invocations", "Schedules"])),
     ("NamedTimers", Follows(&["Invocations"])),
+    ("RepeatingTimers", Follows(&["Invocations"])),
     ("TransactionLines", Follows(&["Invocations"])),
     ("Outbox", Stays("messages that the erased key has sent")),
     ("Sequences", NoData),

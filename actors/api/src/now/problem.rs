@@ -83,7 +83,7 @@ pub enum ProblemKind {
     StateWithoutCode,
     /// No node has the handler of unfinished invocations. Counts invocations.
     WorkWithoutCode,
-    /// No node has the handler of a schedule, or the code no longer declares the schedule. Counts nothing.
+    /// No node has the handler of a schedule. Counts nothing.
     StaleSchedule,
     /// An index is not ready, or no node declares it. Counts nothing.
     Index,

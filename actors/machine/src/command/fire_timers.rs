@@ -12,8 +12,8 @@ use abide_model::view::{ReadError, View as _};
 use crate::history;
 use crate::rule::sleeps::slept;
 use crate::rule::{
-    accept, erasure, expiry, lease, notify, postpone, retained_result, retries, schedule, start, takeover, trace,
-    transaction_part,
+    accept, erasure, expiry, lease, notify, postpone, repeating_timer, retained_result, retries, schedule, start,
+    takeover, trace, transaction_part,
 };
 use crate::txn::Txn;
 
@@ -74,6 +74,10 @@ fn fire(txn: &mut Txn<'_>, timer: TimerKey, input_bytes: &mut usize) -> Result<(
     match timer.kind {
         // The status repeats the due time, so an outdated timer cannot start an invocation.
         TimerKind::Start if row.status == Some(Status::Scheduled(timer.due.0)) => {
+            if let Some(due) = row.repeating_rule().map(|rule| Millis(rule.due)) {
+                repeating_timer::request_run(txn, id, row, due);
+                return Ok(());
+            }
             trace::end_delay(txn, id, &row);
             // The age of a queue counts from this time, and a delay is no wait.
             if txn.has_level(history::DELAY_END_TIMES) {

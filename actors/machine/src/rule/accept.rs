@@ -11,7 +11,8 @@
 //! | duplicate of a completed invocation | answered with the stored result |
 //! | duplicate of an active invocation | waits for the same result, unless it has too many waiters |
 //! | duplicate of an erased invocation | see [`erasure::remains`] |
-//! | a [`named_timer`] | replaces the earlier one of its name |
+//! | a [`named_timer`] | replaces the earlier one of its name, unless it repeats that one's cron expression |
+//! | a [`repeating_timer`] | stays scheduled, and starts runs |
 //! | delayed | scheduled until a timer starts it |
 //! | its key is being erased | held until the erasure ends |
 //! | its key is on the source of an import | see [`import_source`] |
@@ -36,8 +37,8 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::{
-    dead_letter, early_promise, edit, erasure, idempotency, import_source, mailbox, named_timer, notify, start, trace,
-    transaction_order, transaction_part,
+    dead_letter, early_promise, edit, erasure, idempotency, import_source, mailbox, named_timer, notify,
+    repeating_timer, start, trace, transaction_order, transaction_part,
 };
 use crate::history;
 use crate::txn::Txn;
@@ -86,6 +87,14 @@ fn accept_with(
     };
     if answer_if_known(txn, request, id, &invoke)? {
         return Ok(());
+    }
+    if let Some(rule) = &invoke.timer_rule {
+        if rule.repeats {
+            return repeating_timer::set(txn, id, invoke, target);
+        }
+        if named_timer::is_unchanged(txn, &invoke, &target)? {
+            return Ok(());
+        }
     }
     let is_away = import_source::is_away(txn, &target)?;
     if is_away && request != 0 {
@@ -328,7 +337,7 @@ pub(crate) fn record(txn: &mut Txn<'_>, id: InvocationId, invoke: &Invoke, targe
     record_with(txn, id, invoke, target, &input)
 }
 
-fn input_entry(txn: &Txn<'_>, invoke: &Invoke, target: &Target) -> JournalRow {
+pub(super) fn input_entry(txn: &Txn<'_>, invoke: &Invoke, target: &Target) -> JournalRow {
     let input = Input {
         headers: invoke.headers.clone(),
         name: String::new(),

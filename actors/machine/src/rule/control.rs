@@ -42,7 +42,7 @@ pub(crate) fn carry_out(txn: &mut Txn<'_>, control: &Control) -> Result<Answer, 
     })?;
     let Some(id) = InvocationId::from_bytes(&control.target) else { return Ok(Answer::NotFound) };
     if let Some(creator) = &control.creator
-        && txn.get::<Invocations>(&id)?.is_none_or(|row| row.invoked_by != *creator)
+        && txn.get::<Invocations>(&id)?.is_none_or(|row| row.invoked_by != *creator || row.repeating_rule().is_some())
     {
         return Ok(Answer::NotFound);
     }

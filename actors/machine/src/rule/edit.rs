@@ -37,7 +37,7 @@ use prost::Message;
 use super::complete::{self, EndCause, Record};
 use super::index::unique;
 use super::mailbox::KeyHolder;
-use super::{collection, mailbox, state, state_size};
+use super::{collection, mailbox, repeating_timer, state, state_size};
 use crate::history;
 use crate::txn::Txn;
 
@@ -171,6 +171,9 @@ pub(crate) fn carry_out(
         state::keep_expiry(txn, object, expires_at)?;
     }
     let emptied = edit.replace && state::names(txn, object)?.is_empty();
+    if emptied {
+        repeating_timer::end_with(txn, object);
+    }
     Ok(EditResult { outcome: Outcome::success(Bytes::new()), emptied })
 }
 

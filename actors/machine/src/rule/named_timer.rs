@@ -7,10 +7,13 @@
 //! | due, but waits for a hold or a slot | withdraws it |
 //! | started earlier | leaves it running, so that it can set its own name again |
 //!
+//! A timer with a cron expression is the exception. Setting it unchanged leaves the earlier one in its place, because a
+//! busy object would otherwise never reach a run.
+//!
 //! A flow's first step runs before its journal shows anything, and only the leader knows its holds and slots. The leader
 //! therefore confirms the start in the log before it runs the flow.
 
-use abide_model::command::Target;
+use abide_model::command::{Invoke, Target};
 use abide_model::effect::Effect;
 use abide_model::id::InvocationId;
 use abide_model::table::{InvocationRow, Invocations, NamedTimers};
@@ -19,7 +22,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
-use super::{accept, control, signal};
+use super::{accept, control, erasure, repeating_timer, signal, start};
 use crate::txn::Txn;
 
 fn alias(target: &Target, name: Option<&str>) -> Option<InvocationId> {
@@ -38,16 +41,49 @@ pub(super) fn set(txn: &mut Txn<'_>, id: InvocationId, target: &Target, name: Op
     Ok(())
 }
 
+/// Returns the invocation that has the timer `name` of the target's object.
+pub(super) fn named(txn: &Txn<'_>, target: &Target, name: Option<&str>) -> Result<Option<InvocationId>, ReadError> {
+    alias(target, name).map_or(Ok(None), |alias| latest(txn, alias))
+}
+
+/// Returns the waiting timer with the name, the cron expression and the handler of `invoke`.
+pub(super) fn with_same_rule(
+    txn: &Txn<'_>,
+    invoke: &Invoke,
+    target: &Target,
+) -> Result<Option<(InvocationId, InvocationRow)>, ReadError> {
+    let Some(rule) = &invoke.timer_rule else { return Ok(None) };
+    let Some(id) = named(txn, target, invoke.idempotency_key.as_deref())? else { return Ok(None) };
+    let Some(row) = txn.get::<Invocations>(&id)? else { return Ok(None) };
+
+    let has_rule = row.timer_rule.as_ref().is_some_and(|own| own.spec == rule.spec && own.repeats == rule.repeats);
+    let has_handler = row.target.as_ref().is_some_and(|own| own.handler == target.handler);
+    let stays = is_waiting(txn, id, &row) && !erasure::is_covered(txn, &row);
+    Ok((has_rule && has_handler && stays).then_some((id, row)))
+}
+
+/// Returns whether `invoke` only repeats a waiting timer with a cron expression.
+pub(super) fn is_unchanged(txn: &Txn<'_>, invoke: &Invoke, target: &Target) -> Result<bool, ReadError> {
+    let Some((id, row)) = with_same_rule(txn, invoke, target)? else { return Ok(false) };
+    Ok(start::work(txn, id, &row)?.input == invoke.input)
+}
+
 pub(super) fn cancel(txn: &mut Txn<'_>, alias: InvocationId) -> Result<(), ReadError> {
-    let Some(id) = latest(txn, alias)? else { return Ok(()) };
-    let Some(row) = txn.get::<Invocations>(&id)? else { return Ok(()) };
-    let starts_now = row.attempt == 1 && txn.effects().contains(&Effect::Start { invocation: id });
-    let is_started_turn = !accept::can_listen(&row) && (row.has_failures || row.is_prepared());
-    let still_waits = row.is_withdrawable && !is_started_turn;
-    if control::has_started(&row) && !starts_now && !still_waits {
-        return Ok(());
-    }
+    latest(txn, alias)?.map_or(Ok(()), |id| withdraw(txn, id))
+}
+
+/// Ends the timer `id` without a record, unless it has started.
+pub(super) fn withdraw(txn: &mut Txn<'_>, id: InvocationId) -> Result<(), ReadError> {
+    let Some(row) = txn.get::<Invocations>(&id)?.filter(|row| is_waiting(txn, id, row)) else { return Ok(()) };
     complete::complete(txn, id, &row, signal::cancelled(), EndCause::Order, Record::Withdrawn)
+}
+
+/// Returns whether a timer has run no code.
+pub(super) fn is_waiting(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow) -> bool {
+    let starts_now = row.attempt == 1 && txn.effects().contains(&Effect::Start { invocation: id });
+    let is_started_turn = !accept::can_listen(row) && (row.has_failures || row.is_prepared());
+    let still_waits = row.is_withdrawable && !is_started_turn;
+    !control::has_started(row) || starts_now || still_waits
 }
 
 /// Lets the due attempt of a flow run. A repeated confirmation does nothing.
@@ -65,5 +101,5 @@ pub(super) fn forget(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -
     {
         txn.delete::<NamedTimers>(&alias);
     }
-    Ok(())
+    repeating_timer::forget(txn, id, row)
 }

@@ -12,7 +12,7 @@ use abide_model::id::{InvocationId, ObjectId};
 use abide_model::table::Objects;
 use abide_model::view::ReadError;
 
-use super::{collection, erasure, state};
+use super::{collection, erasure, repeating_timer, state};
 use crate::txn::Txn;
 
 /// Applies a removal without a fault. Call it before the invocation completes. Its erasures begin at the end of the
@@ -25,6 +25,7 @@ pub(crate) fn carry_out(
 ) -> Result<(), ReadError> {
     if let Some(object) = target.writable_object().filter(|_| removal.deletes_object) {
         delete(txn, &object)?;
+        repeating_timer::end_with(txn, &object);
     }
     let own = target.object().filter(|_| removal.erases_own_key);
     let selections = own.map(|own| KeySelection::key(own.service, own.key)).into_iter().chain(removal.erasures);

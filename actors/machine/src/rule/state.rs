@@ -24,7 +24,7 @@ use abide_model::table::{
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
-use super::{caller, collection, expiry, state_size};
+use super::{caller, collection, expiry, repeating_timer, state_size};
 use crate::history;
 use crate::txn::Txn;
 
@@ -207,6 +207,7 @@ pub(crate) fn expire(txn: &mut Txn<'_>, object: &ObjectId, due: Millis) -> Resul
     }
     let fields = clear(txn, object)?;
     forget_row(txn, object, &row);
+    repeating_timer::end_with(txn, object);
     txn.emit(Effect::StateChanged { object: object.clone() });
     Ok(fields + 1)
 }

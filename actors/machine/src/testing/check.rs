@@ -323,4 +323,16 @@ fn named_timers(rows: &MemoryView) {
         let id = InvocationId::from_bytes(&timer.invocation).unwrap();
         assert!(rows.row::<Invocations>(&id).is_some_and(|row| row.is_timer), "the name {alias} outlives its timer");
     }
+
+    let mut listed = BTreeSet::new();
+    for (object, row) in rows.all::<abide_model::table::RepeatingTimers>() {
+        assert!(!row.timers.is_empty(), "{object} lists no repeating timer");
+        listed.extend(row.timers.iter().map(|id| (object.clone(), InvocationId::from_bytes(id).unwrap())));
+    }
+    let mut repeating = BTreeSet::new();
+    for (id, row) in rows.all::<Invocations>().into_iter().filter(|(_, row)| row.repeating_rule().is_some()) {
+        assert!(matches!(row.status, Some(Status::Scheduled(_))), "the repeating timer {id} has started");
+        repeating.insert((row.target.unwrap().object().unwrap(), id));
+    }
+    assert_eq!(listed, repeating, "repeating timers and their lists do not match");
 }

@@ -44,6 +44,7 @@ fn is_request(body: &Body) -> bool {
         | Body::OutboxAck(_)
         | Body::Handover(_)
         | Body::Yield(_)
+        | Body::TimerRun(_)
         | Body::Activate(_) => false,
     }
 }

@@ -173,6 +173,9 @@ pub struct InvocationRow {
     /// Whether a named timer has run no code of a flow, even if its attempt is due. Since level 15.
     #[prost(bool, tag = "36")]
     pub is_withdrawable: bool,
+    /// As [`Invoke::timer_rule`]. Since level 17.
+    #[prost(message, optional, boxed, tag = "55")]
+    pub timer_rule: Option<Box<crate::timer::TimerRule>>,
     /// Whether it backs off because its leader lacked the code. A new leader starts it at once. Since level 15.
     #[prost(bool, tag = "37")]
     pub awaits_code: bool,
@@ -229,11 +232,18 @@ impl InvocationRow {
             state_ttl_ms: invoke.state_ttl_ms,
             one_way: invoke.one_way,
             is_timer: invoke.is_timer,
+            timer_rule: invoke.timer_rule.clone(),
             schedule: invoke.schedule.clone(),
             idempotency_key: invoke.idempotency_key.clone(),
             invoked_by: invoke.invoked_by.clone(),
             ..Self::default()
         }
+    }
+
+    /// Returns the rule of a [repeating timer](crate::timer), or `None` for any other invocation.
+    #[must_use]
+    pub fn repeating_rule(&self) -> Option<&crate::timer::TimerRule> {
+        self.timer_rule.as_deref().filter(|rule| rule.repeats)
     }
 
     /// Returns the record of this invocation's completion at `now`, without a journal or an expiry.

@@ -66,8 +66,15 @@ pub(super) fn check(build: &NewBuild, running: RunningBuild<'_>, work: ExportedW
             return;
         }
         if kind == WorkKind::DeclaredSchedule {
-            let message = "the new build no longer declares this schedule, which keeps running";
-            tally.add(Unneeded, place, item, message, "run `abide schedules delete NAME`, or declare it again");
+            let message = "the new build does not declare this schedule, so it starts no runs there";
+            tally.add(
+                Unneeded,
+                place,
+                item,
+                message,
+                "declare it again, or run `abide schedules delete NAME` after the deploy",
+            );
+            return;
         }
     }
     let is_built_in = transaction::is_target(&work.target.service, &work.target.handler);

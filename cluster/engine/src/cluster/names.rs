@@ -65,9 +65,10 @@ impl OwnNames {
         self.lock().insert(name.hash());
     }
 
-    /// Adds all names of the bound services and their handlers.
+    /// Adds all names of the bound services, their handlers and the declared schedules.
     pub(crate) fn add_bound(&self, registry: &Registry) {
         self.access_rules.get_or_init(|| access_rules(registry));
+        registry.declared_schedules().for_each(|name| self.add(CodeName::Schedule(name)));
         for code in registry.bound().chain(registry.bound_kept()) {
             let descriptor = code.descriptor();
             for service in descriptor.names() {
@@ -184,6 +185,12 @@ impl Cluster {
         let rules = programs.filter(|other| *other != own).flat_map(|other| &other.rules);
         let in_force = rules.filter(|rule| !rule.needs_tokens() || self.requires_tokens());
         in_force.filter(|rule| own.rules.binary_search(rule).is_err()).cloned().collect()
+    }
+
+    /// Returns whether this node or another running one declares the schedule `name`.
+    pub(crate) fn declares_schedule(&self, name: &str) -> bool {
+        let name = CodeName::Schedule(name);
+        self.own_names().contains(name) || self.peer_programs().define(name)
     }
 
     /// Returns whether another running node defines `name`, and this node does not.

@@ -1,6 +1,7 @@
 //! Work that time triggers: raft ticks, timers, schedules and delayed acknowledgements.
 
 mod acks;
+mod repeating;
 mod schedule_code;
 mod schedules;
 mod senders;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::command::{Body, OutboxAck};
-use abide_model::id::{Millis, PartitionId, ScheduleId};
+use abide_model::id::{InvocationId, Millis, PartitionId, ScheduleId};
 use tokio::time::Instant;
 
 use super::fatal::Fatal;
@@ -24,6 +25,7 @@ use crate::clock;
 use crate::metrics::DriverMetrics;
 use crate::schedule::Runner;
 use acks::Acks;
+use repeating::DueRepeatingTimers;
 use schedules::DueSchedules;
 use senders::SenderPacer;
 use timers::TimerPacer;
@@ -34,6 +36,7 @@ pub(super) const TICK: Duration = Duration::from_millis(50);
 pub(super) struct Due {
     tick: Periodic,
     timers: TimerPacer,
+    repeating: DueRepeatingTimers,
     schedules: DueSchedules,
     acks: Acks,
     /// Only the first driver has one, because all share the handlers.
@@ -47,6 +50,7 @@ impl Due {
         Self {
             tick: Periodic::new(TICK, now),
             timers: TimerPacer::new(now),
+            repeating: DueRepeatingTimers::new(runner.clone()),
             schedules: DueSchedules::new(runner, cluster.clone()),
             acks: Acks::default(),
             senders: driver.is_first().then(|| SenderPacer::new(cluster.clone(), settings.partitions)),
@@ -70,7 +74,7 @@ impl Due {
         backlog: impl FnOnce() -> usize,
         replicas: &Replicas,
     ) -> Option<Duration> {
-        if self.schedules.can_fire(replicas) {
+        if self.schedules.can_fire(replicas) || !self.repeating.is_empty() {
             return Some(Duration::ZERO);
         }
         let time = clock::now();
@@ -102,7 +106,13 @@ impl Due {
         self.schedules.push(schedule);
     }
 
+    pub(super) fn add_repeating_timer(&mut self, timer: InvocationId, at: Millis) {
+        self.repeating.push(timer, at);
+    }
+
+    /// Proposes the runs of due schedules and repeating timers.
     pub(super) fn fire_schedules(&mut self, replicas: &mut Replicas, host: &HostQueue) -> Result<(), Fatal> {
+        self.repeating.fire(replicas)?;
         self.schedules.fire(replicas, host)
     }
 

@@ -5,7 +5,7 @@ use abide_inspect::describe;
 use abide_model::collection::StoredCollections;
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey, ScheduleId};
-use abide_model::table::{Fields, Invocations, Schedules};
+use abide_model::table::{Fields, Invocations, ScheduleRow, Schedules};
 use abide_model::view::View as _;
 use abide_partition::{Dropped, Partition};
 
@@ -13,7 +13,6 @@ use super::fatal::{Fatal, check_read};
 use super::load;
 use super::replicas::Replicas;
 use super::rule::Rule;
-use crate::schedule::ScheduleDetails;
 
 /// Observes a driver and selects its faults.
 pub(crate) trait Probe: Send + Sync {
@@ -59,10 +58,9 @@ impl<'a> Inspector<'a> {
         Ok(found)
     }
 
-    pub(crate) fn schedule(&self, id: ScheduleId) -> Result<Option<ScheduleDetails>, Fatal> {
+    pub(crate) fn schedule(&self, id: ScheduleId) -> Result<Option<ScheduleRow>, Fatal> {
         let partition = self.replicas.partition_of(id.partition_key());
-        let row = check_read(partition, self.replicas.view(partition).get::<Schedules>(&id))?;
-        Ok(row.map(|row| ScheduleDetails { id, row: row.into() }))
+        check_read(partition, self.replicas.view(partition).get::<Schedules>(&id))
     }
 
     pub(crate) fn unfinished(&self) -> Result<Vec<InvocationId>, Fatal> {

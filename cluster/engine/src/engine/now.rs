@@ -103,7 +103,9 @@ impl Overview {
         let projections = Box::pin(self.projection_problems());
         let ((survey, silent), reports, indexes, projections) =
             join4(self.survey_all(), self.activity(), Box::pin(self.index_problems()), projections).await;
-        let Survey { tally, mut mailboxes, letters, schedules, erasures } = survey;
+        let Survey { tally, mut mailboxes, letters, mut schedules, erasures } = survey;
+        // No later run can clear the fault of a retired schedule.
+        schedules.retain(|fault| !fault.was_declared || self.router.cluster().declares_schedule(&fault.name));
         let mut now = Now { at: Time(clock::now()), ..Now::default() };
         let silences = silence::rows(reports.iter().flat_map(|(_, report)| report.silent.clone()), now.at);
         let interruptions = interruptions::rows(reports.iter().flat_map(|(_, report)| &report.interruptions));

@@ -10,7 +10,9 @@ use abide_model::command::{
     Body, Receipt, ScheduleAction, ScheduleCommand, ScheduleDefinition, ScheduleEdit, ScheduleNext,
 };
 use abide_model::effect::Answer;
+use abide_model::error::CONFLICT;
 use abide_model::id::{InvocationId, PartitionId, ScheduleId};
+use abide_model::protocol::Failure;
 use abide_model::table::{self, ScheduleRow, Table as _};
 use abide_model::transaction;
 use abide_model::view::{RawView, ReadError, View as _};
@@ -23,7 +25,9 @@ use super::read::PartitionReader;
 use super::route::RequestRouter;
 use crate::clock;
 use crate::request::{EngineError, Retention};
-use crate::schedule::{Runner, Schedule, ScheduleChange, ScheduleDetails, ScheduleWrite, check_name, zone_offset};
+use crate::schedule::{
+    Runner, Schedule, ScheduleChange, ScheduleDetails, ScheduleWrite, check_name, is_same_job, zone_offset,
+};
 
 pub const SCHEDULES_PER_PAGE_MAX: usize = 100;
 
@@ -70,7 +74,8 @@ impl Schedules {
     /// Creates or replaces a schedule. A replaced schedule keeps its counters and its pause state.
     ///
     /// # Errors
-    /// Fails if the schedule is invalid or its handler is unknown.
+    /// Fails if the schedule is invalid or its handler is unknown, and with a conflict if a running program declares it
+    /// otherwise.
     #[boxed]
     pub async fn put(&self, schedule: Schedule) -> Result<(), EngineError> {
         let name = schedule.name.clone();
@@ -90,7 +95,19 @@ impl Schedules {
     /// # Errors
     /// Fails as [`Self::put`] does, and with a conflict if the schedule no longer has `version`.
     #[boxed]
-    pub async fn write(&self, name: &str, mut write: ScheduleWrite, version: Option<&str>) -> Result<(), EngineError> {
+    pub async fn write(&self, name: &str, write: ScheduleWrite, version: Option<&str>) -> Result<(), EngineError> {
+        let may_edit = !self.router.cluster().declares_schedule(name);
+        self.store(name, write, version, may_edit).await
+    }
+
+    /// Without `may_edit`, only the pause state may change.
+    async fn store(
+        &self,
+        name: &str,
+        mut write: ScheduleWrite,
+        version: Option<&str>,
+        may_edit: bool,
+    ) -> Result<(), EngineError> {
         if let ScheduleWrite::Put { schedule, .. } = &mut write {
             self.use_stored_names(&mut schedule.service, &mut schedule.handler, &mut schedule.input);
         }
@@ -101,10 +118,13 @@ impl Schedules {
             let definition = match write.plan(name, version, stored.as_ref(), now)? {
                 Some(mut definition) => {
                     self.use_stored_names(&mut definition.service, &mut definition.handler, &mut definition.input);
+                    if !may_edit {
+                        return self.change_pause_only(&definition, stored.as_ref(), paused).await;
+                    }
                     self.runner().run(&definition, now, now)?;
                     Some(self.marked(definition, stored.as_ref()).await)
                 }
-                None if let Some(row) = &stored => self.remarked(row).await,
+                None if let Some(row) = stored.as_ref().filter(|_| may_edit) => self.remarked(row).await,
                 None => None,
             };
             let Some(definition) = definition else { return Ok(()) };
@@ -116,6 +136,23 @@ impl Schedules {
             }
         }
         Ok(())
+    }
+
+    /// Handles a write to a declared schedule. Any other change would only last until the next start of a node.
+    async fn change_pause_only(
+        &self,
+        wanted: &ScheduleDefinition,
+        stored: Option<&ScheduleRow>,
+        paused: Option<bool>,
+    ) -> Result<(), EngineError> {
+        let is_unchanged =
+            stored.and_then(|row| row.definition.as_ref()).is_some_and(|known| is_same_job(wanted, known));
+        match paused {
+            _ if !is_unchanged => Err(declared_in_code(&wanted.name, "change it there")),
+            Some(true) => self.pause(&wanted.name).await,
+            Some(false) => self.resume(&wanted.name).await,
+            None => Ok(()),
+        }
     }
 
     async fn schedule_row(&self, name: &str) -> Result<Option<ScheduleRow>, EngineError> {
@@ -157,7 +194,8 @@ impl Schedules {
         if schedule.definition(now)?.0.next_after(now).is_none() {
             return Ok(Declared::Over);
         }
-        self.put(schedule).await?;
+        let name = schedule.name.clone();
+        self.store(&name, ScheduleWrite::Put { schedule, create_only: false, paused: None }, None, true).await?;
         Ok(if known.is_none() { Declared::Created } else { Declared::Replaced })
     }
 
@@ -202,7 +240,8 @@ impl Schedules {
         for partition in (first..self.router.partitions()).map(PartitionId) {
             let start = after.filter(|_| partition.0 == first);
             let left = limit - found.len();
-            found.extend(self.reader.inspect(partition, move |view| scan(view, start, left)).await?);
+            let rows = self.reader.inspect(partition, move |view| scan(view, start, left)).await?;
+            found.extend(rows.into_iter().map(|(id, row)| self.details(id, row)));
             if found.len() == limit {
                 break;
             }
@@ -215,7 +254,11 @@ impl Schedules {
         let id = ScheduleId::of(name);
         let found = self.schedule_row(name).await?;
         let row = found.ok_or_else(|| EngineError::UnknownSchedule { name: name.to_owned() })?;
-        Ok(ScheduleDetails { id, row: row.into() })
+        Ok(self.details(id, row))
+    }
+
+    fn details(&self, id: ScheduleId, row: ScheduleRow) -> ScheduleDetails {
+        ScheduleDetails::new(id, row, |name| self.router.cluster().declares_schedule(name))
     }
 
     /// Skips all due times until the schedule is resumed.
@@ -276,9 +319,12 @@ impl Schedules {
         self.write(name, ScheduleWrite::Change(change), None).await
     }
 
-    /// Deletes a schedule. Active runs continue.
+    /// Deletes a schedule that no running program declares. Active runs continue.
     #[boxed]
     pub async fn delete(&self, name: &str) -> Result<(), EngineError> {
+        if self.router.cluster().declares_schedule(name) {
+            return Err(declared_in_code(name, "remove it there"));
+        }
         self.propose_schedule(name, ScheduleAction::Delete(true)).await
     }
 
@@ -319,12 +365,20 @@ impl Schedules {
     }
 }
 
-fn scan(view: &dyn RawView, after: Option<ScheduleId>, limit: usize) -> Result<Vec<ScheduleDetails>, ReadError> {
+fn declared_in_code(name: &str, remedy: &str) -> EngineError {
+    let message = format!("schedule `{name}` is declared in the program's code: {remedy} and deploy, or pause it");
+    Refusal::Invalid(Failure::new(CONFLICT.0.into(), message)).into()
+}
+
+fn scan(
+    view: &dyn RawView,
+    after: Option<ScheduleId>,
+    limit: usize,
+) -> Result<Vec<(ScheduleId, ScheduleRow)>, ReadError> {
     let (mut from, to) = table::Schedules::whole();
     if let Some(after) = &after {
         from = table::Schedules::encode_key(after);
         from.extend(&[0]);
     }
-    let rows = view.page::<table::Schedules>(&from, &to, limit)?;
-    Ok(rows.into_iter().map(|(id, row)| ScheduleDetails { id, row: row.into() }).collect())
+    view.page::<table::Schedules>(&from, &to, limit)
 }

@@ -53,8 +53,7 @@ impl Schedule {
     /// Returns whether this schedule is equivalent to `known`. A period without a start matches any start.
     pub(crate) fn describes(&self, known: &ScheduleDefinition, now: Millis) -> Result<bool, EngineError> {
         let (_, own) = self.continuing(known, now)?.definition(now)?;
-        let ScheduleDefinition { first_due, create_only, paused, declared, input_was_readable, .. } = *known;
-        Ok(ScheduleDefinition { first_due, create_only, paused, declared, input_was_readable, ..own } == *known)
+        Ok(is_same_job(&own, known))
     }
 
     /// Returns this schedule with the start of `known`, if it has the same period and no start of its own.
@@ -119,6 +118,12 @@ impl Schedule {
         }
         Ok(())
     }
+}
+
+/// Returns whether two definitions have the same times, request and policies.
+pub(crate) fn is_same_job(own: &ScheduleDefinition, known: &ScheduleDefinition) -> bool {
+    let ScheduleDefinition { first_due, create_only, paused, declared, input_was_readable, .. } = *known;
+    ScheduleDefinition { first_due, create_only, paused, declared, input_was_readable, ..own.clone() } == *known
 }
 
 /// Checks that a schedule's name is printable, not blank and not too long.

@@ -20,18 +20,20 @@ use bytes::Bytes;
 use crate::random;
 use crate::request::{EngineError, Retention};
 
+pub(super) const DUE_HEADER: &str = "x-abide-scheduled-at";
 /// Headers that carry each run's schedule name and due time.
-pub(super) const PLATFORM_HEADERS: [&str; 2] = ["x-abide-schedule", "x-abide-scheduled-at"];
+pub(super) const PLATFORM_HEADERS: [&str; 2] = ["x-abide-schedule", DUE_HEADER];
 /// Longest wait of a catch-up for its previous chunk, in ms. Runs that never end must not stop the schedule.
 const CHUNK_WAIT_MS_MAX: u64 = 30_000;
 /// A catch-up that always waits still gains on the shortest period.
 const _: () = assert!(CHUNK_WAIT_MS_MAX < limits::SCHEDULE_CATCH_UP_MAX as u64 * limits::SCHEDULE_PERIOD_MS_MIN);
 
+#[derive(Clone)]
 pub(crate) struct Runner {
-    registry: Registry,
+    pub(super) registry: Registry,
     /// The default for handlers that set none.
-    retention: Retention,
-    tracer: Option<Tracer>,
+    pub(super) retention: Retention,
+    pub(super) tracer: Option<Tracer>,
 }
 
 impl Runner {
@@ -123,6 +125,15 @@ impl Runner {
             tracing::warn!(schedule = definition.name, runs = fire.skipped, "a schedule skips runs that it has missed");
         }
         fire
+    }
+
+    /// Builds the command that skips all due times, without a fault.
+    pub(crate) fn skip(row: &ScheduleRow, now: Millis) -> ScheduleFire {
+        let due = Millis(row.due);
+        let spec = row.definition.as_ref().and_then(|definition| definition.spec.parse::<Spec>().ok());
+        let plan =
+            spec.map(|spec| plan_with_offset(&spec, due, row.zone_offset, now, CatchUp::Skip)).unwrap_or_default();
+        ScheduleFire { skipped: plan.skipped + plan.runs.len() as u64, ..without_runs(due, &plan) }
     }
 
     /// Returns whether a due schedule must wait for room in its queue. The end of each queued run offers it again.

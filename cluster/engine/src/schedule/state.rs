@@ -20,6 +20,10 @@ pub struct ScheduleState {
     pub firing: bool,
     /// Whether the schedule is paused.
     pub paused: bool,
+    /// Whether a running program declares the schedule. It can then be paused, but not edited or deleted.
+    pub declared: bool,
+    /// Whether only an earlier program declared the schedule. It then skips its due times.
+    pub retired: bool,
     /// The time of creation.
     pub created_at: u64,
     /// The time of the last edit, pause or resumption.
@@ -110,6 +114,8 @@ impl From<ScheduleRow> for ScheduleState {
     fn from(row: ScheduleRow) -> Self {
         Self {
             version: version_text(&row),
+            declared: row.definition.as_ref().is_some_and(|definition| definition.declared),
+            retired: false,
             definition: row.definition.map(ScheduleSettings::from),
             due: row.due,
             firing: row.firing,

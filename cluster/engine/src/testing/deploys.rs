@@ -24,7 +24,7 @@ impl Release {
     /// # Panics
     /// Panics if two bound types have the same name.
     pub(super) fn new(registry: RegistryBuilder, schedules: Vec<Schedule>) -> Self {
-        let registry = registry.build();
+        let registry = registry.__declare_schedules(schedules.iter().map(|schedule| schedule.name.as_str())).build();
         if let Some(conflict) = registry.conflict() {
             panic!("{conflict}");
         }
@@ -74,7 +74,7 @@ impl World {
     ///
     /// The old process stops as in [`World::crash`], so a step in flight runs again. The world keeps its own settings,
     /// such as its partitions and its seed, and ignores those of `builder`. As in a node, a schedule that `builder` no
-    /// longer declares remains. To roll back, deploy the earlier code.
+    /// longer declares is retired. To roll back, deploy the earlier code.
     ///
     /// # Panics
     /// Panics if two bound types have the same name, or if a schedule is refused.

@@ -158,6 +158,10 @@ impl WorldMachine {
         Ok(())
     }
 
+    pub(super) fn declares_schedule(&self, name: &str) -> bool {
+        self.plan.release.schedules.iter().any(|schedule| schedule.name == name)
+    }
+
     pub(super) fn driver(&self) -> &Driver {
         &self.process.as_ref().expect("a process runs until the world ends").driver
     }

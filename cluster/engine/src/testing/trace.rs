@@ -100,6 +100,7 @@ impl Trace {
             Body::LeaderStart(start) => format!("leading     term {}", start.term),
             Body::Letter(_) => "letter".to_owned(),
             Body::Schedule(_) => "schedule".to_owned(),
+            Body::TimerRun(run) => format!("timer run   {}", show(&run.run.id)),
             Body::Erasure(_) => "erasure".to_owned(),
             Body::Index(_) => "index".to_owned(),
             Body::Import(_) => "import".to_owned(),

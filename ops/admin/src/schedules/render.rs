@@ -20,8 +20,10 @@ pub(super) fn summary(details: &ScheduleDetails, now: Millis) -> Schedule {
         status: match details.status() {
             "paused" => ScheduleStatus::Paused,
             "over" => ScheduleStatus::Over,
+            "retired" => ScheduleStatus::Retired,
             _ => ScheduleStatus::Waiting,
         },
+        declared: row.declared,
         catch_up: Some(match definition.catch_up() {
             CatchUp::Skip => abide_api::CatchUp::Skip,
             CatchUp::One => abide_api::CatchUp::One,

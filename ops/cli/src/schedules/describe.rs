@@ -16,6 +16,7 @@ pub(super) fn render(details: &ScheduleDetails, style: &Style) -> String {
     let bad = |fault: &Option<String>| fault.as_ref().map(|fault| style.paint(Tone::Bad, &clean(fault)));
     let headers: Vec<_> = details.headers.iter().map(|(name, value)| format!("{name}={value}")).collect();
     line("status", Some(style.paint(tone(schedule.status), schedule.status.word())));
+    line("declared", schedule.declared.then(|| "in the program's code".to_owned()));
     line("when", Some(when(schedule, style)));
     line("from", time(schedule.from));
     line("target", Some(target(schedule)));

@@ -44,7 +44,7 @@ pub(super) fn tone(status: ScheduleStatus) -> Tone {
     match status {
         ScheduleStatus::Waiting => Tone::Good,
         ScheduleStatus::Paused => Tone::Bad,
-        ScheduleStatus::Over => Tone::Faint,
+        ScheduleStatus::Over | ScheduleStatus::Retired => Tone::Faint,
         ScheduleStatus::Unknown => Tone::Calm,
     }
 }

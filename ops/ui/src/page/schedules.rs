@@ -63,6 +63,7 @@ async fn rules(visit: &Visit) -> Result<Markup, ApiError> {
 fn rule(visit: &Visit, schedule: &Schedule) -> Markup {
     let action = |order| Action::new(visit, Subject::Schedule, order).with("id", &schedule.name);
     let is_paused = schedule.status == ScheduleStatus::Paused;
+    let is_retired = schedule.status == ScheduleStatus::Retired;
     html! {
         tr id=(schedule.id) {
             td class="title" {
@@ -70,7 +71,8 @@ fn rule(visit: &Visit, schedule: &Schedule) -> Markup {
                 small { (schedule.service) "/" @if let Some(key) = &schedule.key { (key) "/" } (schedule.handler) }
             }
             td class="wide" data-label="Next run" {
-                @if is_paused { (widget::badge("", "Paused")) }
+                @if is_retired { (widget::badge("", "Retired")) small { "The code no longer declares it" } }
+                @else if is_paused { (widget::badge("", "Paused")) }
                 @else if let Some(at) = schedule.next_at { (text::until(at)) }
                 @else { (widget::badge("", "Finished")) }
             }
@@ -81,6 +83,7 @@ fn rule(visit: &Visit, schedule: &Schedule) -> Markup {
                 }
                 @if let Some(every) = &schedule.every { "Every " (every) }
                 @if let Some(at) = schedule.at { "Once, " (text::moment(at)) }
+                @if schedule.declared { small { "Declared in the code. Change it there." } }
                 @if let Some(fault) = &schedule.spec_fault { small class="invalid" { (fault) } }
             }
             td {
@@ -90,11 +93,11 @@ fn rule(visit: &Visit, schedule: &Schedule) -> Markup {
                 @if let Some(fault) = &schedule.last_fault { small class="invalid" { (value::message(fault)) } }
             }
             td class="end" { div class="actions" {
-                (action("edit").opens("Edit"))
+                @if !schedule.declared { (action("edit").opens("Edit")) }
                 (widget::more(html! {
                     (action("trigger").opens("Run now"))
-                    @if is_paused { (action("resume").submits("Resume")) } @else { (action("pause").submits("Pause")) }
-                    (action("delete").opens("Delete"))
+                    @if is_paused { (action("resume").submits("Resume")) } @else if !is_retired { (action("pause").submits("Pause")) }
+                    @if !schedule.declared { (action("delete").opens("Delete")) }
                 }))
             } }
         }

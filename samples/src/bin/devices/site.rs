@@ -23,7 +23,7 @@ pub(crate) struct Site {
 #[handlers]
 impl Site {
     fn open(&mut self, cx: &mut Turn, zone: String) -> Result<(), FleetError> {
-        cx.object::<Site>(cx.key()).report().set_timer_cron("night", NIGHTLY, &zone)?;
+        cx.object::<Site>(cx.key()).report().set_repeating_timer("night", NIGHTLY, &zone)?;
         self.zone = zone;
         Ok(())
     }
@@ -31,8 +31,6 @@ impl Site {
     #[handler(private)]
     async fn report(&mut self, cx: &mut Flow) -> Result<(), FleetError> {
         let site = cx.key();
-        // The timer comes first, so that a failed report does not end the series.
-        cx.object::<Site>(&site).report().set_timer_cron("night", NIGHTLY, &self.zone)?;
         let offline = cx.find(Device::by_status().eq(false).eq(site.as_str()).limit(REPORTED_MAX)).await?;
         if offline.hits.is_empty() {
             return Ok(());

@@ -9,7 +9,6 @@ use crate::{SECOND, assert_fails};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-// ANCHOR: site
 #[object]
 struct Site {
     zone: String,
@@ -31,7 +30,6 @@ impl Site {
         Ok(())
     }
 }
-// ANCHOR_END: site
 
 #[derive(Debug, Serialize, Deserialize)]
 struct BellError(Terminal);
@@ -74,6 +72,18 @@ impl Bell {
     async fn in_flow(&mut self, cx: &mut Flow, expression: String) -> Result<(), BellError> {
         let again = cx.object::<Self>(cx.key()).in_flow(expression.clone());
         self.times.push(again.set_timer_cron("ring", &expression, "Europe/Berlin")?);
+        Ok(())
+    }
+
+    /// Holds the key for 300 ms, after it has made sure that the timer is set.
+    async fn work(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        let expression = "*/2 * * * * *";
+        cx.object::<Self>(cx.key()).in_turn(expression.to_owned()).set_timer_cron(
+            "ring",
+            expression,
+            "Europe/Berlin",
+        )?;
+        cx.sleep(SECOND * 3 / 10).await?;
         Ok(())
     }
 
@@ -139,6 +149,21 @@ fn timer_after_an_outage_runs_once_and_continues() {
         world.down_for(3 * DAY).await;
         world.advance(DAY).await;
         assert_times(&world, &["2026-01-02T02:00+01", "2026-01-05T02:00+01", "2026-01-06T02:00+01"]);
+    });
+}
+
+#[test]
+fn timer_that_a_busy_object_sets_again_runs_each_time() {
+    starting_at("2026-01-01T00:00:00.1Z").run(async |world| {
+        let bell = world.client().object::<Bell>("b");
+        let calls = async || {
+            while world.elapsed() < 20 * SECOND {
+                bell.work().await.unwrap();
+            }
+        };
+        tokio::join!(calls(), calls(), calls());
+        world.settle().await;
+        assert_eq!(world.state::<Bell>("b").times.len(), 10);
     });
 }
 

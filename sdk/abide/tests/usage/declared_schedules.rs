@@ -45,7 +45,7 @@ async fn names(node: &Running) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn declared_schedule_keeps_the_changes_of_an_operator() {
+async fn declared_schedule_keeps_the_pause_of_an_operator() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), [schedule("yearly", "add").paused(), schedule("yearly", "add")]).await.unwrap();
     assert_eq!(node.schedules().describe("yearly").await.unwrap().status(), "waiting", "the later one counts");
@@ -56,10 +56,10 @@ async fn declared_schedule_keeps_the_changes_of_an_operator() {
     assert_eq!(node.schedules().describe("yearly").await.unwrap().status(), "paused");
     node.stop().await;
 
-    let changed = schedule("yearly", "add").catch_up(CatchUp::One);
+    let changed = schedule("yearly", "add").catch_up(CatchUp::All);
     let node = start(dir.path(), [changed]).await.unwrap();
     let known = node.schedules().describe("yearly").await.unwrap();
-    assert_eq!((known.status(), known.definition().catch_up()), ("paused", CatchUp::One));
+    assert_eq!((known.status(), known.definition().catch_up()), ("paused", CatchUp::All));
     node.stop().await;
 }
 

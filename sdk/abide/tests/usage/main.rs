@@ -52,6 +52,8 @@ mod random_numbers;
 mod random_operations;
 mod read_back;
 mod readme;
+mod repeating_timers;
+mod retired_schedules;
 mod retry_after;
 mod reused_keys;
 mod rolling;

@@ -100,12 +100,12 @@ fn new_schedule_in_a_stalled_deploy_is_reported_and_piles_up_no_runs() {
 }
 
 #[test]
-fn new_schedule_after_a_rollback_fails_and_is_reported() {
+fn new_schedule_after_a_rollback_skips_its_runs() {
     after_first_node("10s", async |trio| {
         trio.advance(12 * SECOND).await;
         deploy(trio, 2, OLD_BUILD, old_code()).await;
 
         let runs = runs(trio).await;
-        assert!(runs.started == 0 && runs.skipped > 0 && runs.is_reported, "{runs:?}");
+        assert!(runs.started == 0 && runs.skipped > 0 && !runs.is_reported, "{runs:?}");
     });
 }

@@ -21,8 +21,9 @@ async fn concurrent_edits_of_different_fields_are_both_kept() {
     let mut config = Config { data: dir.path().join("data"), ..Config::default() };
     [config.ingress.addr, config.admin.addr, config.peer.addr] = ["127.0.0.1:0".parse().unwrap(); 3];
     let yearly = Schedule::cron("s", "0 3 1 1 *").call("Tally", "add").key("a").input(&2);
-    let node = Server::builder().bind::<Tally>().config(config).schedule(yearly).start().await.unwrap();
+    let node = Server::builder().bind::<Tally>().config(config).start().await.unwrap();
     let schedules = node.schedules();
+    schedules.put(yearly).await.unwrap();
     for round in 10..30 {
         let text = round.to_string();
         let key = ScheduleChange { key: Some(Some(text.clone())), ..ScheduleChange::default() };

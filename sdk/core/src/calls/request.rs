@@ -7,6 +7,7 @@ use std::time::Duration;
 use abide_model::command::Priority;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::Header;
+use abide_model::timer::TimerRule;
 use abide_model::transaction;
 use bytes::Bytes;
 use serde::Serialize;
@@ -132,21 +133,21 @@ pub(super) fn transaction_id(argument: &Bytes, idempotency_key: &str) -> Option<
 impl<T, E> Request<TurnCaller<'_>, T, E> {
     /// Sends the request when the turn commits, exactly once.
     pub fn send(self) {
-        self.push(None);
+        self.push(None, None);
     }
 
     /// Sends the request when the turn commits; it starts after `delay`, counted from now.
     pub fn send_after(self, delay: Duration) {
         let at = self.caller.turn.now().plus(wire::millis(delay));
-        self.push(Some(at));
+        self.push(Some(at), None);
     }
 
     /// Sends the request when the turn commits; it starts at `time`, or at once if that is past.
     pub fn send_at(self, time: Millis) {
-        self.push(Some(time));
+        self.push(Some(time), None);
     }
 
-    fn push(self, execute_at: Option<Millis>) {
+    pub(crate) fn push(self, execute_at: Option<Millis>, timer_rule: Option<Box<TimerRule>>) {
         let turn = self.caller.turn;
         let RequestTarget { service, key, handler } = self.target;
         let input = match self.input.and_then(Encoded::lossless) {
@@ -158,6 +159,6 @@ impl<T, E> Request<TurnCaller<'_>, T, E> {
         };
         let idempotency_key = self.idempotency_key;
         let headers = self.headers;
-        turn.push(OutgoingSend { service, handler, key, input, execute_at, idempotency_key, headers });
+        turn.push(OutgoingSend { service, handler, key, input, execute_at, idempotency_key, headers, timer_rule });
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use abide_model::command::Next;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::{Call, Code, Failure, NotificationResult, OneWayCall, RawMessage};
+use abide_model::timer::{SendExtension, TimerRule};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
@@ -42,21 +43,21 @@ where
 
     /// Sends the request, exactly once, without waiting for its result.
     pub fn send(self) -> Sent {
-        self.begin_send(None)
+        self.begin_send(None, None)
     }
 
     /// Like [`Request::send`], to start after `delay`.
     pub fn send_after(self, delay: Duration) -> Sent {
         let at = self.caller.replay.borrow().now().plus(wire::millis(delay));
-        self.begin_send(Some(at))
+        self.begin_send(Some(at), None)
     }
 
     /// Like [`Request::send`], to start at `time`, or at once if that is past.
     pub fn send_at(self, time: Millis) -> Sent {
-        self.begin_send(Some(time))
+        self.begin_send(Some(time), None)
     }
 
-    fn begin_send(self, at: Option<Millis>) -> Sent {
+    pub(crate) fn begin_send(self, at: Option<Millis>, timer_rule: Option<Box<TimerRule>>) -> Sent {
         let shared = self.caller.replay;
         let mut replay = shared.borrow_mut();
         // A refused value would be the same in every attempt. A new build can repair a malformed transaction, and a
@@ -82,7 +83,11 @@ where
             name: String::new(),
         };
         replay.send_calls_before(&command);
-        replay.stage(RawMessage::new(Code::ONE_WAY_CALL, &command));
+        let mut message = RawMessage::new(Code::ONE_WAY_CALL, &command);
+        if let Some(rule) = timer_rule {
+            SendExtension::add(&mut message, rule);
+        }
+        replay.stage(message);
         let op = replay.begin_invocation_id(completion);
         drop(replay);
         Sent { replay: shared, op }

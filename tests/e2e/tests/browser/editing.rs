@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{idle, invocation, ui};
+use super::{add_schedule, idle, invocation, ui};
 
 #[tokio::test]
 async fn forms_rerun_calls_edit_schedules_and_resend_letters() {
@@ -22,18 +22,20 @@ async fn forms_rerun_calls_edit_schedules_and_resend_letters() {
     browser.click("", "Start invocation").await;
     browser.sees("Result 5").await;
 
+    add_schedule(&process).await;
     browser.click("", "Schedules").await;
-    browser.click("monthly-report", "Edit").await;
+    browser.sees("Declared in the code").await;
+    browser.click("yearly-report", "Edit").await;
     browser.write("", "when", "often").await;
     browser.write("", "value", "1").await;
     browser.click("", "Save").await;
-    browser.sees("Couldn't save monthly-report").await;
+    browser.sees("Couldn't save yearly-report").await;
     browser.write("", "when", "0 7 2 * *").await;
     browser.click("", "Save").await;
     browser.sees("0 7 2 * * UTC").await;
-    assert_eq!(process.admin.get("/schedules/monthly-report").ok::<Value>().await["input"], 1);
-    browser.click("monthly-report", "More actions").await;
-    browser.click("monthly-report", "Run now").await;
+    assert_eq!(process.admin.get("/schedules/yearly-report").ok::<Value>().await["input"], 1);
+    browser.click("yearly-report", "More actions").await;
+    browser.click("yearly-report", "Run now").await;
     browser.click("", "Start run").await;
     browser.sees("1 run").await;
 

@@ -80,8 +80,9 @@ async fn every_page_is_accessible_small_and_local() {
         browser.sees(text).await;
         audit(&browser).await;
     }
+    super::add_schedule(&process).await;
     browser.click("", "Schedules").await;
-    browser.click("monthly-report", "Edit").await;
+    browser.click("yearly-report", "Edit").await;
     browser.sees("Missed runs").await;
     audit(&browser).await;
     browser.open(&ui(&process, "/invocations?filter=status%3Dpaused")).await;

@@ -213,6 +213,7 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         moves_collections: inv.has_written_entries,
         is_timer: false,
         is_withdrawable: false,
+        timer_rule: None,
         skipped_attempts: 0,
         idle_from: 0,
         awaits_code: inv.awaits_code,

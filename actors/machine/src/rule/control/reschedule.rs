@@ -3,10 +3,11 @@
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{InvocationRow, Invocations, Status, TimerKey, Timers};
+use abide_model::timer::TimerRule;
 use abide_model::view::ReadError;
 
 use super::word;
-use crate::rule::{accept, refusal, start};
+use crate::rule::{accept, refusal, repeating_timer, start};
 use crate::txn::Txn;
 
 pub(super) fn reschedule(
@@ -22,6 +23,11 @@ pub(super) fn reschedule(
     let timer = |due| TimerKey::start(due, id);
     let due = Millis(execute_at);
     if due == Millis(before) {
+        return Ok(Answer::Done);
+    }
+    if let Some(rule) = row.repeating_rule().cloned() {
+        let moved = TimerRule { due: due.max(txn.now()).0, zone_offset: None, ..rule };
+        repeating_timer::move_to(txn, id, &mut row, moved);
         return Ok(Answer::Done);
     }
     txn.delete::<Timers>(&timer(Millis(before)));

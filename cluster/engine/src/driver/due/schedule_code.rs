@@ -1,7 +1,11 @@
-//! Lets a due schedule wait while its handler exists only on other nodes, as during the deploy that adds it.
+//! Relates a due schedule to the programs of the nodes, which differ during a deploy.
 //!
-//! The schedule stays due and stores no runs, so no work piles up. It fires once a node with the handler leads. If no
-//! node has the handler any more, its runs fail.
+//! A schedule waits while its handler exists only on other nodes, as during the deploy that adds it. It stays due and
+//! stores no runs, so no work piles up. It fires once a node with the handler leads. If no node has the handler any
+//! more, its runs fail.
+//!
+//! A declared schedule skips its times while the active build does not declare it. It must not run them later, because
+//! that build may have run the same job under another name.
 
 use std::time::Duration;
 
@@ -9,8 +13,10 @@ use abide_model::command::{CatchUp, ScheduleDefinition, ScheduleFire};
 use abide_model::id::Millis;
 use abide_model::table::ScheduleRow;
 use abide_model::{limits, transaction};
+use abide_schedule::Spec;
 use tokio::time::Instant;
 
+use crate::cluster::wire::NodeStatus;
 use crate::cluster::{Cluster, CodeName};
 use crate::schedule::Runner;
 
@@ -19,6 +25,26 @@ const QUIET_WAIT_MS: u64 = 600_000;
 /// Time for which the program of a silent node still counts, because the node may only be restarting.
 const RESTART_MAX: Duration = Duration::from_secs(120);
 const FAULT: &str = "the run waits for its handler, which the partition's leader lacks: finish the deploy";
+
+/// Returns whether a program has declared the schedule, and the `active` build does not. It is 0 if the partition admits
+/// all builds.
+pub(super) fn is_undeclared(row: &ScheduleRow, active: u64, cluster: &Cluster) -> bool {
+    let Some(definition) = row.definition.as_ref().filter(|definition| definition.declared) else { return false };
+    let name = CodeName::Schedule(&definition.name);
+
+    // The settings of a node may decide whether it declares a schedule, so the other nodes of the build count too.
+    let declares =
+        |status: &NodeStatus| (active == 0 || status.handlers_build == active) && status.names.contains(&name.hash());
+    !cluster.own_names().contains(name) && !has_program(cluster, declares)
+}
+
+/// Returns whether a schedule has only one time, and some node declares it. Skipping that time would end it for good.
+pub(super) fn is_single_run_of_other_build(row: &ScheduleRow, cluster: &Cluster) -> bool {
+    let is_single = |definition: &ScheduleDefinition| matches!(definition.spec.parse(), Ok(Spec::At(_)));
+    row.definition
+        .as_ref()
+        .is_some_and(|definition| is_single(definition) && cluster.declares_schedule(&definition.name))
+}
 
 /// Returns whether this node lacks a handler of a due schedule, and another node has it.
 pub(super) fn must_wait(row: &ScheduleRow, runner: &Runner, cluster: &Cluster) -> bool {
@@ -30,7 +56,7 @@ pub(super) fn must_wait(row: &ScheduleRow, runner: &Runner, cluster: &Cluster) -
 
         // The names include kept versions, which start no new runs on any node.
         let is_known_here = runner.has_handler(service, handler) || cluster.own_names().contains(name);
-        !is_known_here && has_program(cluster, |names| names.contains(&name.hash()))
+        !is_known_here && has_program(cluster, |status| status.names.contains(&name.hash()))
     })
 }
 
@@ -62,7 +88,7 @@ pub(super) fn allow_late_run(row: &mut ScheduleRow, cluster: &Cluster, now: Mill
 
     let has_waited = handlers(definition).iter().any(|(service, handler)| {
         let name = CodeName::Handler { service, handler };
-        cluster.own_names().contains(name) && has_program(cluster, |names| !names.contains(&name.hash()))
+        cluster.own_names().contains(name) && has_program(cluster, |status| !status.names.contains(&name.hash()))
     });
     if has_waited {
         definition.set_catch_up(CatchUp::One);
@@ -81,11 +107,11 @@ fn handlers(definition: &ScheduleDefinition) -> Vec<(String, String)> {
     parts.into_iter().map(|part| (part.service, part.handler)).collect()
 }
 
-/// Returns whether the program of a running or restarting node has names that `matches` accepts.
-fn has_program(cluster: &Cluster, matches: impl Fn(&[u64]) -> bool) -> bool {
+/// Returns whether `matches` accepts a running or restarting node with a program.
+fn has_program(cluster: &Cluster, matches: impl Fn(&NodeStatus) -> bool) -> bool {
     let now = Instant::now();
-    cluster.statuses().values().any(|report| {
-        let names = &report.status.names;
-        report.silent(now) < RESTART_MAX && !names.is_empty() && matches(names)
-    })
+    cluster
+        .statuses()
+        .values()
+        .any(|report| report.silent(now) < RESTART_MAX && !report.status.names.is_empty() && matches(&report.status))
 }

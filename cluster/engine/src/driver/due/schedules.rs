@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use abide_model::command::ScheduleAction;
+use abide_model::command::{Command, ScheduleAction, ScheduleFire};
 use abide_model::hold::{CodeSite, CopyMark};
 use abide_model::id::{Millis, ScheduleId};
 use abide_model::table::{ScheduleRow, Schedules};
@@ -110,6 +110,16 @@ impl DueSchedules {
                 self.early.wait(id, now.plus(CODE_POLL_MS));
                 continue;
             }
+            let active_build = replicas.partition(partition).active_build().build;
+            if schedule_code::is_undeclared(&row, active_build, &self.cluster) {
+                let is_due = row.firing && row.due <= now.0;
+                if is_due && !schedule_code::is_single_run_of_other_build(&row, &self.cluster) {
+                    replicas.propose(partition, fire_command(id, &row, Runner::skip(&row, now)))?;
+                } else if row.firing || row.next_queued().is_some() {
+                    self.early.wait(id, now.plus(CODE_POLL_MS));
+                }
+                continue;
+            }
             if let Some(run) = self.runner.dequeue(&row, now) {
                 runs += 1;
                 replicas.propose(partition, schedule_command(id, ScheduleAction::Dequeue(run), None))?;
@@ -126,8 +136,7 @@ impl DueSchedules {
                 schedule_code::allow_late_run(&mut row, &self.cluster, now);
                 let fire = self.runner.fire(&row, now);
                 runs += fire.runs.len();
-                let offset = row.definition.as_ref().and_then(|definition| zone_offset(&definition.spec, fire.next));
-                replicas.propose(partition, schedule_command(id, ScheduleAction::Fire(fire), offset))?;
+                replicas.propose(partition, fire_command(id, &row, fire))?;
             }
         }
         Ok(())
@@ -137,6 +146,11 @@ impl DueSchedules {
     pub(super) fn can_fire(&self, replicas: &Replicas) -> bool {
         !self.due.is_empty() && !replicas.is_over_budget() && !self.cluster.space().is_low()
     }
+}
+
+fn fire_command(id: ScheduleId, row: &ScheduleRow, fire: ScheduleFire) -> Command {
+    let offset = row.definition.as_ref().and_then(|definition| zone_offset(&definition.spec, fire.next));
+    schedule_command(id, ScheduleAction::Fire(fire), offset)
 }
 
 /// New schedules wait too, because a program declares them by itself and they run on the restored data.

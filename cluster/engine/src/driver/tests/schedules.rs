@@ -176,19 +176,21 @@ fn schedule_operations_change_its_status() {
         let resumed = engine.schedules().describe("hourly").await.unwrap();
         assert!(resumed.row.due > clock::now().0 && !resumed.row.paused);
 
+        let own = Schedule::cron("own", &pattern).call("Counter", "add").key("a").input(&3);
+        engine.schedules().create(own.overlap(Overlap::Skip)).await.unwrap();
         let change = ScheduleChange { when: Some(When::Every("1d".into())), ..ScheduleChange::default() };
-        engine.schedules().reschedule("hourly", change).await.unwrap();
-        let changed = engine.schedules().describe("hourly").await.unwrap();
+        engine.schedules().reschedule("own", change).await.unwrap();
+        let changed = engine.schedules().describe("own").await.unwrap();
         assert!(changed.definition().spec.starts_with("every 1d from"), "{}", changed.definition().spec);
         assert_eq!(changed.definition().overlap(), Overlap::Skip);
 
-        engine.schedules().delete("hourly").await.unwrap();
-        let unknown = EngineError::UnknownSchedule { name: "hourly".into() };
-        assert_eq!(engine.schedules().describe("hourly").await, Err(unknown.clone()));
-        assert_eq!(engine.schedules().delete("hourly").await, Err(unknown.clone()));
-        assert_eq!(engine.schedules().pause("hourly").await, Err(unknown.clone()));
-        assert_eq!(engine.schedules().resume("hourly").await, Err(unknown.clone()));
-        assert_eq!(engine.schedules().trigger("hourly").await, Err(unknown));
+        engine.schedules().delete("own").await.unwrap();
+        let unknown = EngineError::UnknownSchedule { name: "own".into() };
+        assert_eq!(engine.schedules().describe("own").await, Err(unknown.clone()));
+        assert_eq!(engine.schedules().delete("own").await, Err(unknown.clone()));
+        assert_eq!(engine.schedules().pause("own").await, Err(unknown.clone()));
+        assert_eq!(engine.schedules().resume("own").await, Err(unknown.clone()));
+        assert_eq!(engine.schedules().trigger("own").await, Err(unknown));
     });
     world.stop().unwrap();
 }

@@ -178,7 +178,14 @@ mod tests {
 
     #[test]
     fn dropped_letters_of_all_partitions_are_summed() {
-        let fault = |dropped| Fault { name: "Mail".into(), count: 1, dropped, since: None, message: "no".into() };
+        let fault = |dropped| Fault {
+            name: "Mail".into(),
+            count: 1,
+            dropped,
+            since: None,
+            was_declared: false,
+            message: "no".into(),
+        };
         assert!(letters(vec![fault(0), fault(300), fault(7)])[0].cause.ends_with("so far: 307"));
         assert!(letters(vec![fault(0)])[0].cause.ends_with("“no”"));
     }

@@ -67,13 +67,13 @@ impl RunningCode {
         is_here || self.peers.define(CodeName::Handler { service, handler })
     }
 
-    fn is_undeclared(&self, schedule: &ScheduleDefinition) -> bool {
+    fn is_retired(&self, schedule: &ScheduleDefinition) -> bool {
         let name = CodeName::Schedule(&schedule.name);
         schedule.declared && !self.cluster.own_names().contains(name) && !self.peers.define(name)
     }
 
     fn is_stale(&self, schedule: &ScheduleDefinition) -> bool {
-        self.is_undeclared(schedule) || !self.can_run(schedule)
+        !self.is_retired(schedule) && !self.can_run(schedule)
     }
 
     fn can_run(&self, schedule: &ScheduleDefinition) -> bool {
@@ -132,27 +132,20 @@ impl RunningCode {
     }
 
     fn schedule_row(&self, mut schedule: ScheduleDefinition) -> ProblemRow {
-        let can_run = self.can_run(&schedule);
         if let Some(part) = self.missing_part(&schedule) {
             schedule.service = part.service;
             schedule.handler = part.handler;
         }
         let ScheduleDefinition { name, service, handler, .. } = schedule;
-        let (cause, remedy) = match can_run {
-            true => (
-                "the code no longer declares the schedule, and it still runs".to_owned(),
-                "declare it again".to_owned(),
-            ),
-            false => (
-                format!("no running node has the schedule's handler `{service}/{handler}`"),
-                self.restore(&service, &handler),
-            ),
+        let ending = match self.cluster.declares_schedule(&name) {
+            true => "remove the schedule from the code".to_owned(),
+            false => format!("remove the schedule with `abide schedules delete {}`", quote(&name)),
         };
         ProblemRow {
             kind: ProblemKind::StaleSchedule,
             severity: Severity::Warning,
-            cause,
-            action: Some(format!("{remedy}; or remove the schedule with `abide schedules delete {}`", quote(&name))),
+            cause: format!("no running node has the schedule's handler `{service}/{handler}`"),
+            action: Some(format!("{}; or {ending}", self.restore(&service, &handler))),
             name,
             service: Some(service),
             handler: Some(handler),

@@ -81,12 +81,13 @@ fn accepted_messages_with_unreadable_argument_wait_for_rollback() {
     old::builder().run(async |world| {
         let client = world.client();
         let once = Schedule::at("once", (world.now().0 + 10_000).to_string()).call("Wallet", "credit").key("schedule");
-        world.deploy(old::builder().schedule(once.input(&old::Amount { cents: 5 }))).await;
+        let once = once.input(&old::Amount { cents: 5 });
+        world.deploy(old::builder().schedule(once.clone())).await;
         client.service::<old::Teller>().pay_later().await.unwrap();
         client.service::<old::Teller>().pay_later_in_flow().await.unwrap();
         client.object::<old::Wallet>("outside").credit(old::Amount { cents: 5 }).send_after(DELAY).await.unwrap();
 
-        world.deploy(new::builder()).await;
+        world.deploy(new::builder().schedule(once)).await;
         world.advance(RETRY_TIME * 20).await;
         let keys = ["turn", "flow", "service", "from flow", "outside", "schedule"];
         let waiting = world.unfinished();

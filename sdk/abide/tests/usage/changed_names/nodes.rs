@@ -161,17 +161,45 @@ async fn operator_erases_a_removed_type_under_its_stored_name_only() {
 }
 
 #[tokio::test]
-async fn undeclared_schedule_is_reported_until_an_operator_saves_it() {
+async fn undeclared_schedule_is_retired_until_an_operator_saves_it() {
     let dir = tempfile::tempdir().unwrap();
     fill(dir.path()).await;
     let node = start(dir.path(), Server::builder().bind::<old::Basket>()).await;
-    let stale = problem(&node, "stale-schedule").await.unwrap();
-    assert!(stale["action"].as_str().unwrap().contains("abide schedules delete yearly"), "{stale}");
+    let retired = admin(&node, "GET /schedules/yearly").await.body;
+    assert_eq!((&retired["status"], &retired["next_at"]), (&json!("retired"), &Value::Null));
+    assert_eq!(problem(&node, "stale-schedule").await, None);
     node.schedules().put(yearly("Basket", "add")).await.unwrap();
     node.stop().await;
 
     let node = start(dir.path(), Server::builder().bind::<old::Basket>()).await;
-    assert_eq!(problem(&node, "stale-schedule").await, None);
+    assert_eq!(admin(&node, "GET /schedules/yearly").await.body["status"], "waiting");
+    assert_eq!(admin(&node, "DELETE /schedules/yearly").await.status, 204);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn declared_schedule_can_be_paused_but_not_edited_or_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path(), Server::builder().bind::<old::Basket>().schedule(yearly("Basket", "add"))).await;
+    let before = admin(&node, "GET /schedules/yearly").await.body;
+    assert_eq!(before["declared"], true);
+
+    let put = |cron: &str| json!({ "cron": cron, "service": "Basket", "handler": "add", "key": "ann", "input": "cake", "paused": true });
+    let refused = [
+        ("PATCH", json!({ "input": "tea" }).to_string()),
+        ("PUT", put("0 4 1 1 *").to_string()),
+        ("DELETE", String::new()),
+    ];
+    for (method, body) in refused {
+        let response = request(node.admin(), &format!("{method} /schedules/yearly"), &body).await;
+        assert_eq!(response.status, 409, "{method}");
+        assert!(response.body.to_string().contains("declared in the program's code"), "{}", response.body);
+    }
+    assert_eq!(admin(&node, "GET /schedules/yearly").await.body, before);
+
+    let paused = request(node.admin(), "PUT /schedules/yearly", &put("0 3 1 1 *").to_string()).await;
+    assert_eq!(paused.body["status"], "paused");
+    assert_eq!(admin(&node, "PATCH /schedules/yearly/resume").await.body["status"], "waiting");
     node.stop().await;
 }
 

@@ -104,14 +104,13 @@ fn schedule_after_the_expiry_of_its_target_starts_on_empty_state() {
 }
 
 #[test]
-fn schedule_without_its_handler_reports_each_time_and_continues_after_a_rollback() {
+fn removed_schedule_skips_each_time_and_continues_after_a_rollback() {
     let old = || World::builder().bind::<Report>().schedule(hourly("note"));
     old().run(async |world| {
         world.deploy(World::builder()).await;
         world.advance(2 * HOUR + SECOND).await;
         assert_eq!(counts(&world), Counts { runs: 0, skipped: 2, failed: 0 });
-        let fault = world.schedule(NAME).unwrap().row.last_fault;
-        assert!(fault.contains("`Report`"), "{fault}");
+        assert_eq!(world.schedule(NAME).unwrap().row.last_fault, "");
         world.deploy(old()).await;
         world.advance(HOUR).await;
         assert_eq!(world.state::<Report>(ODD_TEXT).times.len(), 1);

@@ -45,7 +45,7 @@ fn nightly(parcel: i64) -> Schedule {
 }
 
 #[test]
-fn messages_schedules_and_letters_that_cannot_run_are_stuck() {
+fn messages_and_letters_that_cannot_run_are_stuck() {
     World::builder().bind::<post::Post>().schedule(nightly(-1)).run(async |world| {
         let post = world.client().service::<post::Post>();
         post.deliver(-2).send().await.unwrap();
@@ -56,7 +56,7 @@ fn messages_schedules_and_letters_that_cannot_run_are_stuck() {
         let found: Vec<_> = report.findings.iter().map(|it| (it.id.as_str(), it.unit, it.count)).collect();
         let deliver = |unit| ("stuck:Post.deliver", unit, 1);
         let ring = ("stuck:Post.ring", "message", 1);
-        assert_eq!(found, [deliver("dead letter"), deliver("message"), deliver("schedule"), ring], "{report}");
+        assert_eq!(found, [deliver("dead letter"), deliver("message"), ring], "{report}");
         assert_eq!(report.findings[1].examples, [delayed.id.to_string()]);
         assert_eq!(find(&report, "unneeded:Post.deliver").examples, ["nightly"]);
 
