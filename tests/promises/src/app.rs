@@ -2,7 +2,7 @@
 
 use abide::prelude::*;
 
-use crate::history::{BinderAction, BinderMark, BinderUser, BinderView, EndlessWait, PREFIXED_KEYS};
+use crate::history::{BinderAction, BinderMark, BinderUser, BinderView, EndlessWait, PREFIXED_KEYS, TICKS};
 
 /// Longer than any round.
 const FOREVER: Duration = Duration::from_secs(24 * 60 * 60);
@@ -48,6 +48,7 @@ pub struct Binder {
     owner: Option<BinderUser>,
     /// The idempotency key of the pending timer.
     timer: Option<usize>,
+    ticks: Vec<String>,
 }
 
 impl Binder {
@@ -56,7 +57,7 @@ impl Binder {
     }
 
     fn view(&self) -> BinderView {
-        BinderView { marks: self.marks.clone(), label: self.label, name: self.name.clone() }
+        BinderView { marks: self.marks.clone(), label: self.label, name: self.name.clone(), ticks: self.ticks.clone() }
     }
 
     fn replace_timer(&mut self, cx: &Turn, BinderInput { id, action, .. }: BinderInput) {
@@ -106,6 +107,9 @@ impl Binder {
                 cx.object::<Self>(cx.key()).fire(timer).set_timer(name.to_string(), delay);
             }
             BinderAction::CancelNamedTimer { name } => cx.cancel_timer::<Self>(cx.key(), &name.to_string()),
+            BinderAction::SetRepeatingTimer if self.ticks.len() < TICKS => {
+                cx.object::<Self>(cx.key()).tick().set_repeating_timer("tick", "* * * * * *", "UTC")?;
+            }
             _ => {}
         }
         Ok(self.view())
@@ -114,6 +118,14 @@ impl Binder {
     fn fire(&mut self, _cx: &mut Turn, timer: FiredTimer) {
         self.marks.push(BinderMark::Fired(timer.id));
         self.timer.take_if(|key| Some(*key) == timer.key);
+    }
+
+    fn tick(&mut self, cx: &mut Turn) {
+        let due = cx.headers().iter().find(|header| header.key == "x-abide-scheduled-at");
+        self.ticks.push(due.map(|header| header.value.clone()).unwrap_or_default());
+        if self.ticks.len() >= TICKS {
+            cx.cancel_timer::<Self>(cx.key(), "tick");
+        }
     }
 
     fn remove(&mut self, cx: &mut Turn, input: BinderInput) {

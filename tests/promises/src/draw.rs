@@ -228,6 +228,10 @@ impl MoveSource {
             BinderAction::Export(id)
         } else if self.uses(MixedFeature::Failures, 5) {
             BinderAction::Fail
+        } else if id.is_multiple_of(4) && self.mix.has(MixedFeature::RepeatingTimers) {
+            // This choice draws no number, so a mix without the feature repeats the seeds that tests have pinned.
+            self.used = self.used.with(MixedFeature::RepeatingTimers);
+            BinderAction::SetRepeatingTimer
         } else {
             BinderAction::Append
         };

@@ -36,6 +36,9 @@ impl BinderUser {
     }
 }
 
+/// The runs after which a repeating timer cancels itself, so that a round comes to rest.
+pub const TICKS: usize = 3;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BinderAction {
     Read,
@@ -65,6 +68,8 @@ pub enum BinderAction {
     CancelNamedTimer {
         name: u8,
     },
+    /// Makes sure that the key's repeating timer is set, unless that has had its [`TICKS`] runs.
+    SetRepeatingTimer,
     /// Makes the object store a view as the result of a message, under this number.
     Export(usize),
     /// Requests the result of that export.
@@ -153,6 +158,8 @@ pub struct BinderView {
     pub marks: Vec<BinderMark>,
     pub label: Option<u8>,
     pub name: Option<String>,
+    /// The due times of the repeating timer's runs since the key was last removed.
+    pub ticks: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -45,6 +45,7 @@ pub enum MixedFeature {
     Timeouts,
     /// Timeouts around failing steps.
     StepTimeouts,
+    RepeatingTimers,
 }
 
 const NAMES: &[(MixedFeature, &str)] = &[
@@ -74,6 +75,7 @@ const NAMES: &[(MixedFeature, &str)] = &[
     (MixedFeature::NamedTimers, "named-timers"),
     (MixedFeature::Timeouts, "timeouts"),
     (MixedFeature::StepTimeouts, "step-timeouts"),
+    (MixedFeature::RepeatingTimers, "repeating-timers"),
 ];
 
 /// A set of features. Its text lists names and `all` with commas, and `no-NAME` removes a feature.

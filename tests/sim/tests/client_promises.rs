@@ -5,7 +5,7 @@ use std::time::Duration;
 use promises::ClientPromise::{Due, Erased, Fires, Once, Ordered, Private, Readable, Runs, TrueRefusal, Unique};
 use promises::history::BinderAction::{
     Append, CancelNamedTimer, CancelTimer, Claim, Delete, EraseKey, ErasePrefix, Export, Fail, Fetch, HandOver, Label,
-    Poll, Read, Relay, SetNamedTimer, SetTimer, TimeOut,
+    Poll, Read, Relay, SetNamedTimer, SetRepeatingTimer, SetTimer, TimeOut,
 };
 use promises::history::BinderMark::{Fired, Ran};
 use promises::history::{
@@ -39,21 +39,26 @@ fn all_features_under_faults_keep_all_promises() {
     assert!(missing.is_empty(), "no seed reached {missing:?}");
 }
 
+/// Returns the features with which the following seeds found their faults.
+fn pinned_mix() -> FeatureMix {
+    "all,no-repeating-timers".parse().expect("the features exist")
+}
+
 #[test]
 fn denied_retry_with_a_late_first_copy_gets_no_false_refusal() {
-    let report = sim::run_mixed(452, FeatureMix::ALL, None);
+    let report = sim::run_mixed(452, pinned_mix(), None);
     assert!(report.violation.is_none(), "{report:?}");
 }
 
 #[test]
 fn transaction_after_an_acknowledged_erasure_keeps_its_result() {
-    let report = sim::run_mixed(5685, FeatureMix::ALL, Some(1));
+    let report = sim::run_mixed(5685, pinned_mix(), Some(1));
     assert!(report.violation.is_none(), "{report:?}");
 }
 
 #[test]
 fn restore_before_an_unfinished_erasure_repeats_it() {
-    let report = sim::run_mixed(1056, FeatureMix::ALL, None);
+    let report = sim::run_mixed(1056, pinned_mix(), None);
     assert!(report.violation.is_none(), "{report:?}");
 }
 
@@ -286,6 +291,19 @@ fn named_timer_ends_only_by_its_own_name() {
     assert_eq!(audit(CancelNamedTimer { name: 0 }, &[]), []);
     assert_eq!(audit(CancelNamedTimer { name: 0 }, &[Fired(0)]), [Due]);
     assert_eq!(audit(CancelNamedTimer { name: 1 }, &[]), [Fires]);
+}
+
+#[test]
+fn repeating_timer_runs_each_time_once_until_its_end() {
+    let with_ticks = |marks: &[BinderMark], ticks: &str| {
+        [BinderView { ticks: ticks.chars().map(String::from).collect(), ..view(marks) }]
+    };
+    let set = script().write(&[SetRepeatingTimer]);
+    assert_eq!(set.audit(&with_ticks(&[Ran(0)], "123")), []);
+    assert_eq!(set.audit(&with_ticks(&[Ran(0)], "12")), [Fires]);
+    assert_eq!(set.audit(&with_ticks(&[Ran(0)], "122")), [Once]);
+    assert_eq!(set.audit(&with_ticks(&[Ran(0)], "1234")), [Due]);
+    assert_eq!(set.remove(Delete).audit(&with_ticks(&[], "1")), [Due]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::evidence::{ClientEvidence, SeenView};
 use super::{BreachList, ClientPromise};
-use crate::history::{BinderMark, KeyedAction, TimerSlot};
+use crate::history::{BinderAction, BinderMark, KeyedAction, TICKS, TimerSlot};
 
 /// The time that a running leader may take to queue a due timer.
 const LATENESS_MAX: Duration = Duration::from_millis(250);
@@ -27,6 +27,28 @@ pub(super) fn check(evidence: &ClientEvidence, found: &mut BreachList) {
     }
     for seen in &evidence.views {
         check_view(evidence, seen, found);
+        check_ticks(evidence, seen, found);
+    }
+}
+
+/// Checks the runs of the repeating timer. A removal clears both the marks and the ticks, and must end the timer.
+fn check_ticks(evidence: &ClientEvidence, seen: &SeenView, found: &mut BreachList) {
+    let ticks = &seen.view.ticks;
+    let sets_timer = |id: &usize| evidence.history[*id].action_on(seen.key) == Some(BinderAction::SetRepeatingTimer);
+    let Some(setter) = seen.view.marks.iter().map(|mark| mark.operation()).find(sets_timer) else {
+        if !ticks.is_empty() {
+            found.add(ClientPromise::Due, "a repeating timer outlived its object", &[seen.id]);
+        }
+        return;
+    };
+
+    if !ticks.is_sorted_by(|earlier, later| earlier < later) {
+        found.add(ClientPromise::Once, "a repeating timer ran twice for one time", &[setter, seen.id]);
+    }
+    if ticks.len() > TICKS {
+        found.add(ClientPromise::Due, "a cancelled repeating timer ran", &[setter, seen.id]);
+    } else if ticks.len() < TICKS && evidence.is_audit(seen) {
+        found.add(ClientPromise::Fires, "a repeating timer stopped", &[setter]);
     }
 }
 
