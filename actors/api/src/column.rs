@@ -87,6 +87,7 @@ impl Column {
         column("caller-name", "Caller name", |it| text(&it.caller)),
         column("schedule", "Schedule", |it| text(&it.schedule)),
         column("repeats", "Restarted from", |it| it.restarted_from.as_deref().map(Fact::Invocation)),
+        column("repeated-as", "Repeated as", |it| it.repeated_as.as_deref().map(Fact::Invocation)),
         column("version", "Code version", |it| text(&it.version)),
         column("deployment", "Deployment", |it| Some(Fact::Text(&it.deployment_id))),
         column("idempotency-key", "Idempotency key", |it| text(&it.idempotency_key)),

@@ -197,6 +197,9 @@ pub struct Invocation {
     /// The invocation that this one is a restart of.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarted_from: Option<String>,
+    /// The invocation that an operator last started to run this one again. Bulk orders then skip this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repeated_as: Option<String>,
     /// The id of its trace as 32 hex digits, if the trace was sampled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace_id: Option<String>,
@@ -274,6 +277,9 @@ pub struct InvocationDetails {
     /// How it ended, with the value.
     #[serde(default, deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
     pub outcome: Option<Outcome>,
+    /// The last invocation in the chain that begins with `repeated_as`. A further restart must pass it as `again`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub latest_repeat: Option<String>,
     /// Callers that wait for its result.
     pub waiting_for_result: usize,
     /// The callers that hold a key while they wait for this invocation, outermost first.

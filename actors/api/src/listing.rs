@@ -89,7 +89,7 @@ pub struct Matches {
     pub failed: u64,
     /// The completed matches with a stored result, which `purge` applies to. The others are recent calls in memory.
     pub purgeable: u64,
-    /// The completed matches with a stored journal, which `restart-as-new` needs.
+    /// The completed matches with a stored journal and without a repeat, which `restart-as-new` needs.
     pub restartable: u64,
     /// The 20 most frequent errors of failed, failing and paused matches.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -165,7 +165,10 @@ pub const ROUTES: &[Route] = &[
     get("/services/{name}/handlers/{handler}", View, "Get a handler").unredacted().answers(of::<Handler>),
     post("/services/{name}/handlers/{handler}/invoke", Operate, "Invoke a public or private handler")
         .audits(SERVICE)
-        .query(&[("wait", "Wait this long for the result, up to `1m`"), IDEMPOTENCY_KEY])
+        .query(&[
+            ("wait", "Wait this long for the result, up to `1m`. An error then leaves no dead letter"),
+            IDEMPOTENCY_KEY,
+        ])
         .takes(of::<InvokeBody>)
         .answers(of::<Invoked>),
     // Holds.
@@ -270,6 +273,8 @@ pub const ROUTES: &[Route] = &[
         .query(&[
             ("deployment", "For `resume` and `restart-as-new`: `keep`, `latest`, or a code version"),
             ("from", "For `restart-as-new`: the last journal entry to copy"),
+            ("again", "For `restart-as-new` of an invocation that was already repeated: its `latest_repeat`"),
+            ("empty_input", "For `restart-as-new`: `true` passes no argument, and needs no journal"),
             ("at", "For `reschedule`: the new start time"),
             ("delay", "For `reschedule`: the delay before the start"),
             IDEMPOTENCY_KEY,

@@ -47,6 +47,8 @@ pub struct Filter {
     deployments: BTreeMap<String, String>,
     /// Whether invocations that failed after a cancellation are left out. Only unsorted scans apply this.
     pub(crate) skips_cancelled: bool,
+    /// Whether invocations that were already repeated are left out. Only unsorted scans apply this.
+    pub(crate) skips_repeated: bool,
 }
 
 /// A syntax error in a filter.
@@ -196,12 +198,13 @@ impl Filter {
         self
     }
 
-    /// Leaves out cancelled invocations, so that a restart in bulk does not run them. A filter that lists ids, or whose
-    /// `error` names a cancellation, is unchanged.
+    /// Leaves out repeated and cancelled invocations, so that a restart in bulk does not run them. A filter that lists
+    /// ids, or whose `error` names a cancellation, keeps the cancelled ones.
     #[must_use]
     pub fn for_restart(mut self) -> Self {
         let names_cancellation = self.error.as_ref().is_some_and(|part| part.to_lowercase().contains("cancel"));
         self.skips_cancelled = self.ids.is_empty() && !names_cancellation;
+        self.skips_repeated = true;
         self
     }
 

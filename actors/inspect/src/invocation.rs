@@ -42,7 +42,7 @@ macro_rules! common {
             priority: Some(target.class())
                 .filter(|class| *class != Priority::Normal)
                 .map(|class| class.word().to_owned()),
-            one_way: $row.one_way,
+            one_way: $row.one_way && $row.awaited_ms == 0,
             completion_retention: iso($row.retention_ms),
             journal_retention: iso($row.journal_retention_ms),
             transaction: transaction_of($id, &target),
@@ -107,6 +107,7 @@ pub fn completed(id: InvocationId, row: CompletionRow) -> abide_api::Invocation 
         completed_at: Some(time(row.completed_at)),
         expires_at: moment(row.expires_at),
         remembered: row.remembered,
+        repeated_as: name(&row.repeated_as),
         journal_expires_at: moment(row.journal_expires_at),
         completion_result,
         completion_failure,

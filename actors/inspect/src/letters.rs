@@ -1,6 +1,7 @@
 //! Lists and reads dead letters.
 
 mod pending;
+mod search;
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -15,6 +16,7 @@ use abide_model::table::{LetterRow, Letters, Table};
 use abide_model::view::{RawView, ReadError, View};
 
 pub use self::pending::{LetterRange, PendingLetters};
+pub use self::search::LetterSearch;
 use crate::invocation::{name, time};
 use crate::transaction::{add_inputs, transaction_of};
 use crate::value::{content, failure};

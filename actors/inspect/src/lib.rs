@@ -53,7 +53,9 @@ pub use hindrance::{keeps_failing, permit_wait};
 pub use imports::{IMPORT_CALLS_PER_KEY_MAX, import_backlog, import_page};
 pub use invocation::{active, completed, describe, outcome, target};
 pub use journal::{entry, page as journal, recording};
-pub use letters::{Letter, LetterAddress, LetterCursor, LetterPage, LetterRange, PendingLetters, letter, letters};
+pub use letters::{
+    Letter, LetterAddress, LetterCursor, LetterPage, LetterRange, LetterSearch, PendingLetters, letter, letters,
+};
 pub use limits::{LimitCursor, LimitPage, has_claim, held_permits, limit_details, limit_usage, limits, permit_holders};
 pub use list::{Cursor, ListCursor, ScanPlan, ScanStep, documents, ids, is_listed, rows, step};
 pub use mailboxes::crowded_mailboxes;

@@ -388,7 +388,8 @@ fn walk(
         let last = range.scan_matches(view, budget, |id, invocation| {
             results += usize::from(invocation.status == Status::Completed);
             if plan.filter.matches(id, &invocation, plan.now) {
-                let is_skipped = plan.filter.skips_cancelled && has_failed_after_cancel(view, id, &mut journal_budget)?;
+                let is_skipped = (plan.filter.skips_repeated && invocation.repeated_as.is_some())
+                    || (plan.filter.skips_cancelled && has_failed_after_cancel(view, id, &mut journal_budget)?);
                 if !is_skipped {
                     found.push((id, invocation));
                 }

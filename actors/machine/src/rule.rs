@@ -52,6 +52,7 @@
 //! | | [`edit`] | edits or restores an object's state |
 //! | | [`import_source`] | keeps work off the keys that an import has left on its source |
 //! | | [`receipt`] | applies an order with an idempotency key once |
+//! | | [`repeat`] | records that an ended invocation runs again, and refuses an unconfirmed second time |
 //! | | [`new_id`] | checks the id that a restart or a redrive assigns |
 //! | | [`refusal`] | builds the answer to a refused order |
 //! | leader changes | [`takeover`] | finds the work that the previous leader left |
@@ -93,6 +94,7 @@ pub(crate) mod promise;
 pub(crate) mod receipt;
 pub(crate) mod refusal;
 pub(crate) mod removal;
+pub(crate) mod repeat;
 pub(crate) mod repeating_timer;
 pub(crate) mod replay_boundary;
 pub(crate) mod retained_result;

@@ -372,6 +372,14 @@ pub struct Invoke {
     /// Becomes [`crate::protocol::Input::random_secret`]. It is 0 below [`crate::level::RANDOM_SECRETS`].
     #[prost(fixed64, tag = "40")]
     pub random_secret: u64,
+    /// The time for which an operator waits for the result of this one-way request, in ms; 0 otherwise. The request
+    /// then leaves a dead letter only where a call would. It is 0 below [`crate::level::AWAITED_SENDS`].
+    #[prost(uint64, tag = "65")]
+    pub awaited_ms: u64,
+    /// The repeat to check and record, if an operator runs an invocation again with another input. It is absent below
+    /// [`crate::level::RECORDED_REPEATS`].
+    #[prost(message, optional, boxed, tag = "66")]
+    pub repeat: Option<Box<crate::repeat::Repeat>>,
     /// Whether the receiving node's code has an `authorize` function for this outside request. A leader without one
     /// refuses a direct call. The rules ignore it.
     #[prost(bool, tag = "70")]

@@ -21,6 +21,7 @@ pub const CODES: &[(ErrorCode, &str)] = &[
     (NOT_AUTHORIZED, "not authorized by the application"),
     (RESULT_WITHHELD, "result withheld"),
     (KEY_REUSED, "idempotency key reused"),
+    (ALREADY_REPEATED, "invocation already repeated"),
     (FORBIDDEN, "not for this web page or host name"),
     (NOT_FOUND, "service, handler, invocation or node not found"),
     (TOO_SLOW, "request too slow"),
@@ -79,6 +80,8 @@ pub const NOT_AUTHORIZED: ErrorCode = ErrorCode(434);
 pub const RESULT_WITHHELD: ErrorCode = ErrorCode(435);
 /// An earlier request used the idempotency key with another argument. The HTTP status is 422.
 pub const KEY_REUSED: ErrorCode = ErrorCode(436);
+/// An operator has already run the invocation again, and the order does not confirm that. The HTTP status is 409.
+pub const ALREADY_REPEATED: ErrorCode = ErrorCode(439);
 /// A browser sent the request for a page of an origin that may not use the node, or under a name that is not the
 /// node's.
 pub const FORBIDDEN: ErrorCode = ErrorCode(403);

@@ -45,6 +45,10 @@ pub const TIMER_RULES: u8 = LEVEL_17;
 pub const SPACED_RESULTS: u8 = LEVEL_17;
 /// A command's timers, expiries and wake-ups end at [`crate::limits::SCANNED_BYTES_PER_COMMAND_SOFT_MAX`].
 pub const SCANS_LIMITED_IN_BYTES: u8 = LEVEL_17;
+/// An operator's order that runs an invocation again records this [repeat](crate::repeat).
+pub const RECORDED_REPEATS: u8 = LEVEL_17;
+/// An operator's request whose result is awaited has [`crate::command::Invoke::awaited_ms`].
+pub const AWAITED_SENDS: u8 = LEVEL_17;
 
 /// A cancelled flow first learns the outcomes of its awaited calls, and of the steps of a lost attempt. The previous
 /// release would replay such a journal on another path.

@@ -53,6 +53,7 @@ pub mod limits;
 pub mod permit;
 pub mod protocol;
 pub mod quota;
+pub mod repeat;
 pub mod restart;
 pub mod retries;
 pub mod scope_rule;

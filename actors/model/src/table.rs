@@ -42,7 +42,7 @@
 //! | 25 | [`ErasureSpreads`] | erasure | the partitions that may not have begun it |
 //! | 26 | [`TrackedServices`] | service | whether all its results are in the next table |
 //! | 27 | [`ResultKeys`] | service, key, invocation | – (an erasure of the key removes this result) |
-//! | 28 | [`Receipts`] | hash of an idempotency key | the invocation that an order created |
+//! | 28 | [`Receipts`] | hash of an idempotency key or of a repeated invocation | the invocation that an order created |
 //! | 29 | [`Entries`] | service, key, collection, encoded key | an entry of a map or log |
 //! | 2A | [`Limits`] | limit | the counts of a cluster-wide limit |
 //! | 2B | [`LimitQueues`] | limit, position u64 | a claimant that waits |

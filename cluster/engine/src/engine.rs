@@ -49,6 +49,7 @@ mod order;
 mod projections;
 mod read;
 mod relay;
+mod repeat;
 pub(crate) mod replay;
 mod resolve;
 mod restore;
@@ -74,14 +75,14 @@ use abide_host::trace::Tracer;
 use abide_host::{Completion, HostHandle, Refusal};
 use abide_inspect::LetterAddress;
 use abide_macros::boxed;
-use abide_model::command::{
-    self, Body, Control, Form, Invoke, LetterCommand, MigrationMark, Signal, StateEdit, Target,
-};
+use abide_model::command::{self, Body, Form, Invoke, LetterCommand, MigrationMark, Signal, StateEdit, Target};
 use abide_model::effect::Answer;
 use abide_model::error::UNSUPPORTED;
 use abide_model::hold::CodeSite;
 use abide_model::id::{AwakeableId, InvocationId, Millis, NodeId, ObjectId, PartitionId, PartitionKey};
+use abide_model::level;
 use abide_model::protocol::{Failure, SignalId, SignalResult, caller};
+use abide_model::repeat::Repeat;
 use abide_sdk::service::Kind;
 use abide_sdk::{Registry, UnknownTarget};
 use bytes::Bytes;
@@ -465,13 +466,26 @@ impl Engine {
     /// # Errors
     /// After [`EngineError::Unknown`], the invocation may or may not have been accepted.
     pub async fn send(&self, request: InvokeRequest) -> Result<Accepted, EngineError> {
-        self.send_retained(request, Duration::ZERO).await
+        self.send_with(request, SendOptions::default()).await
     }
 
-    /// Like [`Engine::send`], but keeps the result for at least `retention`.
-    pub async fn send_retained(&self, request: InvokeRequest, retention: Duration) -> Result<Accepted, EngineError> {
+    /// Like [`Engine::send`], with the options of an operator's request.
+    pub async fn send_with(&self, request: InvokeRequest, options: SendOptions) -> Result<Accepted, EngineError> {
         let mut prepared = self.prepare(request, Delivery::OneWay)?;
-        prepared.invoke.retention_ms = prepared.invoke.retention_ms.max(Millis::of(retention));
+        prepared.invoke.retention_ms = prepared.invoke.retention_ms.max(Millis::of(options.retention));
+        if !options.awaited.is_zero() && self.cluster().level().has(level::AWAITED_SENDS) {
+            prepared.invoke.awaited_ms = Millis::of(options.awaited);
+        }
+        if let Some(repeat) = options.repeat {
+            // One command must accept the request and record the repeat. A key already selects that partition.
+            let has_key = prepared.invoke.target.as_ref().is_some_and(|target| target.key.is_some());
+            if !has_key && let Some(original) = InvocationId::from_bytes(&repeat.original.id) {
+                prepared.id.partition_key = original.partition_key;
+                prepared.invoke.id = Bytes::copy_from_slice(&prepared.id.to_bytes());
+                prepared.partition = self.0.router.partition(prepared.id);
+            }
+            prepared.invoke.repeat = Some(repeat);
+        }
         self.submit_send(prepared, DecodingThread::Side).await
     }
 
@@ -606,15 +620,18 @@ impl Engine {
 
     /// Applies an operator's order. Fails with [`EngineError::Invalid`] if it names a version that is not bound.
     pub async fn control(&self, target: InvocationId, order: Order) -> Result<Answer, EngineError> {
-        self.control_once(target, order, None).await
+        self.control_once(target, order, None, None).await
     }
 
     /// Like [`Engine::control`]. Restarts with the same key create one invocation, and other orders ignore the key.
+    ///
+    /// A restart of an invocation that was already repeated is refused, unless `again` is its latest repeat.
     pub async fn control_once(
         &self,
         target: InvocationId,
         mut order: Order,
         key: Option<OrderKey>,
+        again: Option<InvocationId>,
     ) -> Result<Answer, EngineError> {
         if let Some(deployment) = order.deployment_mut() {
             self.name_latest(target, deployment).await?;
@@ -631,11 +648,13 @@ impl Engine {
             }
         }
         let fresh = fresh_id(target.partition_key);
-        let receipt = key.filter(|_| matches!(order, Order::Restart { .. })).map(|key| key.receipt(fresh));
-        self.0
-            .router
-            .propose_at(target.partition_key, Body::Control(Control { receipt, ..order.into_command(target, fresh) }))
-            .await
+        let is_restart = matches!(order, Order::Restart { .. });
+        let mut control = order.into_command(target, fresh);
+        if is_restart {
+            control.receipt = key.map(|key| key.receipt(fresh));
+            control.repeat = self.plan_repeat(target, again).await?;
+        }
+        self.0.router.propose_at(target.partition_key, Body::Control(control)).await
     }
 
     /// Queues a state edit after the object's earlier exclusive invocations. Returns like [`Engine::call`].
@@ -710,6 +729,7 @@ impl Engine {
             seq: at.seq,
             redrive_as: Bytes::copy_from_slice(&fresh.to_bytes()),
             awakeable_token: random::awakeable_token(),
+            records_repeat: self.cluster().level().has(level::RECORDED_REPEATS),
             receipt: key.map(|key| key.receipt(fresh)),
         };
         self.propose_in(at.partition, Body::Letter(command)).await
@@ -832,6 +852,17 @@ impl Engine {
             held: None,
         })
     }
+}
+
+/// The options of an operator's send.
+#[derive(Default)]
+pub struct SendOptions {
+    /// The shortest retention of the result.
+    pub retention: Duration,
+    /// The time for which the operator waits for the result. Unless it is zero, an error leaves no dead letter.
+    pub awaited: Duration,
+    /// The result of [`Engine::plan_repeat`], if the request runs an invocation again.
+    pub repeat: Option<Box<Repeat>>,
 }
 
 /// Whether a request is a call or a send.

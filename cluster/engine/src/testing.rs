@@ -445,12 +445,12 @@ impl World {
         details.filter_map(|details| details.expect("the model disk can be read")).collect()
     }
 
-    /// Carries out an operator's order.
+    /// Carries out an operator's order. A restart needs no confirmation of an earlier repeat.
     ///
     /// # Errors
     /// [`EngineError::Refused`].
     pub async fn control(&self, id: InvocationId, order: Order) -> Result<Answer, EngineError> {
-        self.ask(async |engine| engine.control(id, order.clone()).await).await
+        self.ask(async |engine| engine.control_confirmed(id, order.clone()).await).await
     }
 
     /// Completes an awakeable with a value.

@@ -148,9 +148,8 @@ impl FinishedFlows {
                 Some(&Invocations::TAG) => ends |= matches!(write.op, WriteOp::Delete),
                 // Failure rows are deleted with their invocation.
                 Some(&Failures::TAG) => had_failures |= matches!(write.op, WriteOp::Delete),
-                // The completion row changed, so the cached flow is stale: an operator purged it, or its id was reused.
-                Some(&Completions::TAG) => self.forget(Completions::decode_key(&write.key)?),
-                Some(&Results::TAG) => self.forget(Results::decode_key(&write.key)?.1),
+                Some(&Completions::TAG) => self.follow_change(Completions::decode_key(&write.key)?, &write.op)?,
+                Some(&Results::TAG) => self.follow_change(Results::decode_key(&write.key)?.1, &write.op)?,
                 _ => {}
             }
         }
@@ -165,6 +164,24 @@ impl FinishedFlows {
                     }
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Drops a cached flow whose result has changed, because an operator purged it or its id was reused. Only the record
+    /// of a repeat keeps the flow, so that operators can compare both runs.
+    fn follow_change(&mut self, id: InvocationId, op: &WriteOp) -> Result<(), ReadError> {
+        let Some(flow) = self.flows.get_mut(&id) else { return Ok(()) };
+        if let WriteOp::Put(value) = op
+            && let Ok(stored) = Completions::decode_value(value)
+            && !stored.repeated_as.is_empty()
+        {
+            let cached = Completions::decode_value(&flow.completion)?;
+            self.bytes[flow.class] -= flow.bytes();
+            flow.completion = Completions::encode_value(&CompletionRow { repeated_as: stored.repeated_as, ..cached });
+            self.bytes[flow.class] += flow.bytes();
+        } else {
+            self.forget(id);
         }
         Ok(())
     }

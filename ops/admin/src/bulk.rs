@@ -177,7 +177,8 @@ async fn apply_all(
     key: &IdempotencyKey,
 ) -> (Vec<Succeeded>, Vec<Failed>) {
     let orders = ids.into_iter().map(|id| async move {
-        let effect = async { orders::apply(engine, engine.imports().stored_id(id).await?, order.clone(), key).await };
+        let effect =
+            async { orders::apply(engine, engine.imports().stored_id(id).await?, order.clone(), key, None).await };
         (id, effect.await)
     });
     let mut answers = futures_util::stream::iter(orders).buffered(CONCURRENT);

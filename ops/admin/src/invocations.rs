@@ -56,6 +56,10 @@ async fn describe(State(engine): State<Engine>, Path(id): Path<String>) -> Resul
         engine.search().describe_with_recent(id).await?.ok_or_else(|| AdminError::unknown_invocation(id))?;
     complete(&engine, &mut found.summary);
     found.summary.why = engine.inspection().why(id).await;
+    if let Some(repeat) = engine.repeat_of(&found.summary).await? {
+        found.summary.repeated_as = Some(repeat.to_string());
+        found.latest_repeat = Some(engine.latest_repeat(repeat).await?.to_string());
+    }
     found.spent = abide_inspect::spent(&found, Time(engine.clock()));
     Ok(answer::json(&found))
 }

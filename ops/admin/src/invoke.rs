@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_api::{AnswerBody, Identity, InvokeBody, Invoked, input, span};
-use abide_engine::engine::Engine;
+use abide_engine::engine::{Engine, SendOptions};
 use abide_model::command::Access;
 use abide_model::error::{NOT_PERMITTED, TOO_LARGE};
-use abide_model::id::{AwakeableId, InvocationId};
+use abide_model::id::{AwakeableId, InvocationId, Millis};
 use abide_model::limits;
 use abide_model::protocol::{Failure, SignalId, SignalResult, Value, Void};
 use axum::Router;
@@ -86,7 +86,14 @@ async fn invoke(
     let input = input.map_or_else(Bytes::new, bytes);
     let request =
         InvokeRequest { service, handler, key, input, execute_at, idempotency_key, ..InvokeRequest::default() };
-    let id = start(&engine, &operator, request, wait.is_some()).await?;
+    // The failure of a call that starts only after the wait has no recipient, so it needs a dead letter.
+    let awaited = wait.filter(|wait| execute_at.is_none_or(|start| start < now.plus(Millis::of(*wait))));
+    let options = SendOptions {
+        retention: if wait.is_some() { RETENTION_MIN } else { Duration::ZERO },
+        awaited: awaited.unwrap_or_default(),
+        repeat: None,
+    };
+    let id = start(&engine, &operator, request, options).await?;
     let ended = match wait {
         // The invocation exists now, so a failure to wait for it must not look like a refusal.
         Some(wait) => tokio::time::timeout(wait, engine.attach(id)).await.ok().and_then(Result::ok),
@@ -101,7 +108,7 @@ pub(super) async fn start(
     engine: &Engine,
     operator: &Operator,
     mut request: InvokeRequest,
-    is_awaited: bool,
+    mut options: SendOptions,
 ) -> Result<InvocationId, AdminError> {
     check_requirement(engine, operator, &request.service, &request.handler, &request.input)?;
     if let Some(Extension(identity)) = operator {
@@ -112,14 +119,14 @@ pub(super) async fn start(
         let text = format!("the input is larger than {} bytes", limits::BODY_BYTES_MAX);
         return Err(AdminError::new(StatusCode::PAYLOAD_TOO_LARGE, TOO_LARGE, text));
     }
-    let mut retention = Duration::ZERO;
     if is_workflow_run(engine, &request.service, &request.handler) {
         // A workflow runs once per key anyway.
         request.idempotency_key = None;
-    } else if is_awaited || request.idempotency_key.is_some() {
-        retention = RETENTION_MIN;
+        options.retention = Duration::ZERO;
+    } else if request.idempotency_key.is_some() {
+        options.retention = RETENTION_MIN;
     }
-    Ok(engine.send_retained(request, retention).await?.invocation)
+    Ok(engine.send_with(request, options).await?.invocation)
 }
 
 pub(super) fn is_workflow_run(engine: &Engine, service: &str, handler: &str) -> bool {

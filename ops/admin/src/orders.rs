@@ -1,6 +1,7 @@
 //! Orders for single invocations (service protocol §5.3). `reschedule` and `resolve` are specific to Abide.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use abide_api::{InvocationOrder, NATIVE_DEPLOYMENT, Renewed, RestartBody};
 use abide_engine::request::InvokeRequest;
@@ -21,7 +22,10 @@ use super::answer::{self, AdminError};
 use super::idempotency::IdempotencyKey;
 use super::invoke;
 use super::request::{self, Parameters};
-use abide_engine::engine::{Deployment, Engine, Order};
+use abide_engine::engine::{Deployment, Engine, Order, SendOptions};
+
+/// The wait of a repeat whose failure needs no dead letter. Only exhausted attempts leave one after it.
+const REPEAT_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) fn routes() -> Router<Engine> {
     Router::new()
@@ -78,18 +82,25 @@ async fn control(
 ) -> Result<Response, AdminError> {
     let order = parse(&name, &parameters, engine.clock())?;
     let id = request::stored_id(&engine, &id).await?;
+    let again = parameters.get("again").map(|id| request::id(&id)).transpose()?;
     // Generated clients send an empty document in place of no body.
-    let has_input = !matches!(body.trim_ascii(), b"" | b"{}" | b"null");
+    let has_body = !matches!(body.trim_ascii(), b"" | b"{}" | b"null");
+    let is_input_empty = parameters.parse("empty_input", str::parse::<bool>)?.unwrap_or_default();
+    if has_body && is_input_empty {
+        return Err(AdminError::invalid("pass either an `input` or `empty_input`, not both"));
+    }
+    let has_input = has_body || is_input_empty;
     let effect = match order {
         Order::Restart { from: 0, deployment: Deployment::Latest } if has_input => {
-            OrderEffect::Created(run_again(&engine, &operator, id, request::json(&body)?, key).await?)
+            let input = if has_body { invoke::bytes(request::json::<RestartBody>(&body)?.input) } else { Bytes::new() };
+            OrderEffect::Created(run_again(&engine, &operator, id, input, key, again).await?)
         }
         Order::Restart { .. } if has_input => {
             return Err(AdminError::invalid(
                 "a changed `input` runs from the start on the latest code; omit `from` and `deployment`",
             ));
         }
-        order => apply(&engine, id, order, &key).await?,
+        order => apply(&engine, id, order, &key, again).await?,
     };
     match effect {
         OrderEffect::Applied => Ok(StatusCode::OK.into_response()),
@@ -114,8 +125,9 @@ async fn run_again(
     engine: &Engine,
     operator: &invoke::Operator,
     id: InvocationId,
-    body: RestartBody,
+    input: Bytes,
     key: IdempotencyKey,
+    again: Option<InvocationId>,
 ) -> Result<InvocationId, AdminError> {
     let old =
         engine.search().describe_with_recent(id).await?.ok_or_else(|| AdminError::unknown_invocation(id))?.summary;
@@ -132,6 +144,16 @@ async fn run_again(
         };
         return Err(AdminError::refused(&Failure::new(u32::from(UNSUPPORTED.0), reason)));
     }
+    if old.completed_at.is_none() {
+        let reason = format!("invocation {id} has not ended: wait for its end, or cancel or kill it first");
+        return Err(AdminError::conflict(reason));
+    }
+    let options = SendOptions {
+        // As in a restart, the repeat of a call leaves no dead letter for an error.
+        awaited: if old.one_way { Duration::ZERO } else { REPEAT_WAIT },
+        repeat: engine.plan_repeat(id, again).await?,
+        ..SendOptions::default()
+    };
     let scope = old.target_service_key.as_deref().or(old.idempotency_key.as_deref()).and_then(Scope::split);
     // With the header, admission would take a key such as `⟦eu⟧` for the empty key.
     let scope = scope.filter(|(_, plain)| !plain.is_empty() || old.target_service_key.is_none());
@@ -140,12 +162,12 @@ async fn run_again(
         service: old.target_service_name,
         handler: old.target_handler_name,
         key: old.target_service_key,
-        input: invoke::bytes(body.input),
+        input,
         // The prefix keeps the key apart from that of the original call.
         idempotency_key: key.0.map(|key| format!("{id}/{key}")),
         ..InvokeRequest::default()
     };
-    invoke::start(engine, operator, request, false).await
+    invoke::start(engine, operator, request, options).await
 }
 
 pub(super) fn parse(name: &str, parameters: &Parameters, now: Millis) -> Result<Order, AdminError> {
@@ -196,8 +218,9 @@ pub(super) async fn apply(
     id: InvocationId,
     order: Order,
     key: &IdempotencyKey,
+    again: Option<InvocationId>,
 ) -> Result<OrderEffect, AdminError> {
-    effect_of(id, engine.control_once(id, order, key.of("restart", &id.to_string())).await?)
+    effect_of(id, engine.control_once(id, order, key.of("restart", &id.to_string()), again).await?)
 }
 
 pub(super) fn effect_of(id: InvocationId, answer: Answer) -> Result<OrderEffect, AdminError> {

@@ -17,6 +17,7 @@ mod node;
 mod orders;
 mod permits;
 mod released;
+mod repeats;
 mod restore;
 mod services;
 mod sessions;

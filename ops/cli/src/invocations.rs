@@ -36,8 +36,8 @@ pub(crate) enum InvocationsCommand {
         #[command(flatten)]
         selection: FilterArgs,
         /// Show these columns beside id and status: target, service, handler, key, accepted, started, changed, ended,
-        /// due, result, attempts, invoked-by, caller, caller-name, schedule, repeats, version, deployment,
-        /// idempotency-key, trace, priority, journal, expires, journal-expires.
+        /// due, result, attempts, invoked-by, caller, caller-name, schedule, repeats, repeated-as, version,
+        /// deployment, idempotency-key, trace, priority, journal, expires, journal-expires.
         #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = list::column)]
         columns: Vec<&'static abide_api::Column>,
         #[command(flatten)]
@@ -75,7 +75,8 @@ pub(crate) enum InvocationsCommand {
     Purge(SelectionArgs),
     /// Delete the journals of completed invocations and keep their results.
     PurgeJournal(SelectionArgs),
-    /// Run completed invocations again as new invocations. A filter skips cancelled ones.
+    /// Run completed invocations again as new invocations, and remove their dead letters. A filter skips cancelled ones
+    /// and those that were already repeated. A single id asks before a second repeat.
     #[command(visible_alias = "restart-as-new")]
     Restart {
         #[command(flatten)]

@@ -14,7 +14,7 @@ pub(crate) mod hold;
 pub(crate) mod invocation;
 mod letter;
 pub(crate) mod panel;
-mod restart;
+pub(crate) mod restart;
 mod schedule;
 mod subscription;
 

@@ -22,6 +22,7 @@ mod part;
 mod permit;
 mod postpone;
 mod promise;
+mod repeat;
 mod restart;
 mod retries;
 mod schedule;
@@ -113,6 +114,8 @@ pub(crate) struct PartitionModel {
     pub(crate) letters: BTreeMap<(String, u64), LetterRow>,
     /// Per service: the next letter's number, the count of evicted letters, and the first number that may be evicted.
     letter_counts: BTreeMap<String, (u64, u64, u64)>,
+    /// By invocation and time of its end: the binary id of its last repeat.
+    repeats: BTreeMap<(InvocationId, u64), Bytes>,
     pub(crate) schedules: BTreeMap<ScheduleId, ScheduleModel>,
     timers: BTreeSet<Timer>,
     sent: BTreeMap<u32, u64>,
@@ -134,6 +137,8 @@ pub(crate) struct ModelOptions {
     /// The TTL of the state that the invocation changes.
     ttl: u64,
     one_way: bool,
+    /// Whether this restart has removed a dead letter.
+    replaces_letter: bool,
     schedule: String,
     repeats: Bytes,
     idempotency: Option<String>,
@@ -150,6 +155,7 @@ impl ModelOptions {
             journal: invoke.journal_retention_ms,
             ttl: invoke.state_ttl_ms,
             one_way: invoke.one_way,
+            replaces_letter: false,
             schedule: invoke.schedule.clone(),
             repeats: invoke.restarted_from.clone(),
             idempotency: invoke.idempotency_key.clone(),
@@ -204,6 +210,7 @@ pub(crate) struct ResultModel {
     version: String,
     terms: ModelOptions,
     was_obstructed: bool,
+    repeated_as: Bytes,
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -55,7 +55,16 @@ impl SimulatedOperator<'_> {
     }
 
     async fn control(&self, id: InvocationId, order: Order) {
-        self.submit(|engine| async move { engine.control(id, order).await }).await;
+        if !matches!(order, Order::Restart { .. }) {
+            return self.submit(|engine| async move { engine.control(id, order).await }).await;
+        }
+        // The operator confirms a further repeat of some invocations, and is refused for the others.
+        let confirms = !id.unique.is_multiple_of(4);
+        let partitions = self.monitor.lock().history.model.parts.len() as u32;
+        self.submit_local(PartitionId::of(id.partition_key, partitions), |engine| async move {
+            if confirms { engine.control_confirmed(id, order).await } else { engine.control(id, order).await }
+        })
+        .await;
     }
 
     /// Gives a random order, usually to an invocation whose status fits it.

@@ -161,7 +161,10 @@ impl Summary {
             finish,
             changed_at: row.completed_at,
             purgeable: row.expires_at > 0,
-            restartable: row.journal_len > 0 && !row.remembered && row.target.as_ref().is_some_and(repeats),
+            restartable: row.journal_len > 0
+                && !row.remembered
+                && row.repeated_as.is_empty()
+                && row.target.as_ref().is_some_and(repeats),
             ..common!(id, row, &row.version, &error, cause)
         }
     }

@@ -11,6 +11,7 @@
 //! | duplicate of a completed invocation | answered with the stored result |
 //! | duplicate of an active invocation | waits for the same result, unless it has too many waiters |
 //! | duplicate of an erased invocation | see [`erasure::remains`] |
+//! | an operator's unconfirmed second [`repeat`] of an invocation | refused with 409 |
 //! | a [`named_timer`] | replaces the earlier one of its name, unless it repeats that one's cron expression |
 //! | a [`repeating_timer`] | stays scheduled, and starts runs |
 //! | delayed | scheduled until a timer starts it |
@@ -37,7 +38,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::{
-    dead_letter, early_promise, edit, erasure, idempotency, import_source, mailbox, named_timer, notify,
+    dead_letter, early_promise, edit, erasure, idempotency, import_source, mailbox, named_timer, notify, repeat,
     repeating_timer, start, trace, transaction_order, transaction_part,
 };
 use crate::history;
@@ -77,10 +78,11 @@ enum WhenFull {
 fn accept_with(
     txn: &mut Txn<'_>,
     request: u64,
-    invoke: Invoke,
+    mut invoke: Invoke,
     first: First,
     when_full: WhenFull,
 ) -> Result<(), ReadError> {
+    let planned_repeat = invoke.repeat.take();
     let (id, target) = match validate(&invoke, txn.sizes()) {
         Ok((id, target)) => (id, target.clone()),
         Err(failure) => return refuse(txn, request, &invoke, failure),
@@ -108,6 +110,15 @@ fn accept_with(
         && let Some(failure) = mailbox_full(txn, &target)?
     {
         return refuse(txn, request, &invoke, failure);
+    }
+    if let Some(planned) = planned_repeat {
+        if let Some(failure) = repeat::refusal(txn, &planned)? {
+            return refuse(txn, request, &invoke, failure);
+        }
+        if repeat::record(txn, &planned, id)? {
+            // The work must not vanish from the dead letters if it fails again.
+            invoke.awaited_ms = 0;
+        }
     }
     txn.emit(Effect::Accepted { request, invocation: id, known: false, execute_at: is_delayed.then_some(due) });
     if invoke.is_timer {

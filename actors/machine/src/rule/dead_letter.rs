@@ -4,6 +4,8 @@
 //! |---|---|
 //! | [cancelled](super::cancel_outcome) or killed; an operator's edit of a state | no |
 //! | an error of a workflow's `run`, whose result is retained | only for a Kafka record, which has no sender to read it |
+//! | a restart that cannot continue after its kept entries | only if it has removed a letter |
+//! | one-way, and an operator waited for the result | only if its attempts are exhausted after that wait |
 //! | one-way | yes |
 //! | one-way and not accepted by its target, because it is malformed or too large | yes |
 //! | its attempts are exhausted, and no invocation or schedule waits for it | yes |
@@ -12,7 +14,7 @@
 //! | command | the letter exists | it does not |
 //! |---|---|---|
 //! | drop | removed | not found |
-//! | redrive | invoked again one-way under the new id, letter removed | not found |
+//! | redrive | invoked again one-way under the new id, letter removed, [`repeat`] recorded | not found |
 //! | redrive of a workflow's run, a cancelled flow or a rejected Kafka record | 422, the letter stays | not found |
 //! | redrive under an unusable id | 400 if it is malformed or of another partition, 409 if it is known; the letter stays | not found |
 //! | redrive into a full mailbox | refused, the letter stays | not found |
@@ -22,7 +24,7 @@
 
 use abide_model::command::{Access, Form, Invoke, LetterCommand, Outcome, OutcomeKind, Target};
 use abide_model::effect::{Answer, Effect};
-use abide_model::error::CANCELLED;
+use abide_model::error::{CANCELLED, CONFLICT};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX};
 use abide_model::protocol::{Failure, Header, Input};
@@ -34,7 +36,7 @@ use bytes::Bytes;
 
 use super::accept::{self, First};
 use super::complete::EndCause;
-use super::{cancel_outcome, erasure, new_id, refusal, transaction_part};
+use super::{cancel_outcome, erasure, new_id, refusal, repeat, transaction_part};
 use crate::history;
 use crate::txn::Txn;
 
@@ -51,13 +53,16 @@ pub(crate) fn leave(
     cause: EndCause,
 ) -> Result<(), ReadError> {
     let Some(OutcomeKind::Failure(failure)) = &outcome.kind else { return Ok(()) };
-    let has_no_recipient = row.one_way || (cause == EndCause::Exhaustion && row.sinks.is_empty());
+    let is_abandoned = row.sinks.is_empty() && txn.now() >= Millis(row.created_at).plus(row.awaited_ms);
+    let has_no_recipient = is_unobserved(row) || (cause == EndCause::Exhaustion && is_abandoned);
+    // A restart that cannot continue ends like a killed invocation, but no operator has given up its work.
+    let is_ordered = cause == EndCause::Order && !(row.replaces_letter && failure.has_code(CONFLICT));
     let is_edit = row.target.as_ref().is_some_and(|target| target.form() == Form::Edit);
     let is_kept = cause == EndCause::Flow
         && txn.has_level(history::FAILED_RUNS_KEPT)
         && subscription::as_id(&row.invoked_by).is_none()
         && row.target.as_ref().is_some_and(|it| it.run_object().is_some());
-    if !has_no_recipient || is_edit || is_kept || cause == EndCause::Order {
+    if !has_no_recipient || is_edit || is_kept || is_ordered {
         return Ok(());
     }
     let reads_journal = txn.has_level(history::RECEIVED_CANCELS);
@@ -81,6 +86,10 @@ pub(crate) fn leave(
     add(txn, LetterRow { parts, last_failure, was_cancelled, ..letter })
 }
 
+fn is_unobserved(row: &InvocationRow) -> bool {
+    row.one_way && row.awaited_ms == 0
+}
+
 /// As [`leave`], for a turn that was accepted and executed by one record.
 pub(crate) fn leave_at_once(
     txn: &mut Txn<'_>,
@@ -90,7 +99,7 @@ pub(crate) fn leave_at_once(
     outcome: &Outcome,
 ) -> Result<(), ReadError> {
     match &outcome.kind {
-        Some(OutcomeKind::Failure(failure)) if row.one_way => {
+        Some(OutcomeKind::Failure(failure)) if is_unobserved(row) => {
             let target = invoke.target.clone().unwrap_or_default();
             let content = (invoke.input.clone(), invoke.headers.clone());
             add(txn, letter(txn, id, row, target, content, failure))
@@ -298,12 +307,17 @@ fn redrive(txn: &mut Txn<'_>, letter: LetterRow, command: &LetterCommand) -> Res
         one_way: true,
         // The sender decides whether the letter of a second failure may be dropped.
         invoked_by: if txn.has_quotas() { letter.invoked_by } else { Bytes::new() },
-        restarted_from: letter.invocation,
+        restarted_from: letter.invocation.clone(),
         awakeable_token: command.awakeable_token.clone(),
         ..Invoke::default()
     };
     if let Err(failure) = accept::validate(&invoke, txn.sizes()) {
         return Ok(refusal::invalid(failure.message));
+    }
+    if command.records_repeat
+        && let Some(failed) = InvocationId::from_bytes(&letter.invocation)
+    {
+        repeat::mark(txn, failed, letter.failed_at, id)?;
     }
     accept::accept(txn, 0, invoke, First::Due)?;
     Ok(Answer::Created(id))

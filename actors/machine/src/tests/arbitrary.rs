@@ -309,6 +309,7 @@ fn letter_commands() -> impl Strategy<Value = LetterCommand> {
         seq,
         redrive_as: redrive_as.unwrap_or_default(),
         awakeable_token,
+        records_repeat: false,
         receipt: None,
     })
 }
@@ -425,6 +426,7 @@ fn controls() -> impl Strategy<Value = Control> {
             receipt: None,
             release: None,
             creator: None,
+            repeat: None,
         },
     )
 }

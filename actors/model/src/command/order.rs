@@ -5,6 +5,7 @@ use prost::Message;
 
 use crate::id::InvocationId;
 use crate::permit::PermitMessage;
+use crate::repeat::Repeat;
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Control {
@@ -38,6 +39,9 @@ pub struct Control {
     /// target. Since level 14.
     #[prost(bytes = "vec", optional, tag = "22")]
     pub creator: Option<Vec<u8>>,
+    /// [`Verb::Restart`]: the repeat to check and record. It is absent below [`crate::level::RECORDED_REPEATS`].
+    #[prost(message, optional, boxed, tag = "23")]
+    pub repeat: Option<Box<Repeat>>,
 }
 
 impl Control {
@@ -87,6 +91,9 @@ pub struct LetterCommand {
     /// The [`crate::command::Invoke::awakeable_token`] of the new invocation.
     #[prost(bytes = "bytes", tag = "4")]
     pub awakeable_token: Bytes,
+    /// Whether a redrive is recorded as a [repeat](crate::repeat). Never set below [`crate::level::RECORDED_REPEATS`].
+    #[prost(bool, tag = "5")]
+    pub records_repeat: bool,
     /// Makes a redrive idempotent.
     #[prost(message, optional, boxed, tag = "20")]
     pub receipt: Option<Box<Receipt>>,

@@ -52,6 +52,7 @@ fn golden_bytes_of_orders() {
         receipt: None,
         release: None,
         creator: None,
+        repeat: None,
     };
     assert_eq!(control.encode_to_vec(), [0x0a, 1, 9, 16, 6, 0x1a, 1, 8, 32, 2, 0x2a, 0, 48, 3]);
     let letter = LetterCommand {
@@ -59,6 +60,7 @@ fn golden_bytes_of_orders() {
         seq: 1,
         redrive_as: Bytes::from_static(&[9]),
         awakeable_token: Bytes::from_static(&[6]),
+        records_repeat: false,
         receipt: None,
     };
     assert_eq!(letter.encode_to_vec(), [0x0a, 1, b'S', 16, 1, 0x1a, 1, 9, 0x22, 1, 6]);

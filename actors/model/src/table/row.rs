@@ -215,6 +215,12 @@ pub struct InvocationRow {
     /// interrupts. Since level 17.
     #[prost(bool, tag = "48")]
     pub is_cancelled_at_rest: bool,
+    /// As [`Invoke::awaited_ms`].
+    #[prost(uint64, tag = "65")]
+    pub awaited_ms: u64,
+    /// Whether this restart has removed a dead letter, so it must leave one if it cannot continue. Since level 17.
+    #[prost(bool, tag = "66")]
+    pub replaces_letter: bool,
     /// Since level 14.
     #[prost(enumeration = "crate::import::Absence", tag = "80")]
     pub absence: i32,
@@ -231,6 +237,7 @@ impl InvocationRow {
             journal_retention_ms: invoke.journal_retention_ms,
             state_ttl_ms: invoke.state_ttl_ms,
             one_way: invoke.one_way,
+            awaited_ms: invoke.awaited_ms,
             is_timer: invoke.is_timer,
             timer_rule: invoke.timer_rule.clone(),
             schedule: invoke.schedule.clone(),
@@ -265,6 +272,7 @@ impl InvocationRow {
             retention_ms: self.retention_ms,
             journal_retention_ms: self.journal_retention_ms,
             one_way: self.one_way,
+            awaited_ms: self.awaited_ms,
             started_at: self.started_at,
             execute_at: self.execute_at,
             input_checksum: self.input_checksum,
@@ -447,6 +455,12 @@ pub struct CompletionRow {
     /// level 16.
     #[prost(message, optional, boxed, tag = "21")]
     pub last_failure: Option<Box<Failure>>,
+    /// As [`Invoke::awaited_ms`]; kept for a restart.
+    #[prost(uint64, tag = "65")]
+    pub awaited_ms: u64,
+    /// Binary id of the invocation that last [repeated](crate::repeat) this one; empty for others. Since level 17.
+    #[prost(bytes = "bytes", tag = "66")]
+    pub repeated_as: Bytes,
 }
 
 impl CompletionRow {

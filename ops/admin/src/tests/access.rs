@@ -264,7 +264,7 @@ async fn tokens_of_proxies_are_masked_in_recordings_and_schedules() {
         headers: headers.clone(),
         ..InvokeRequest::default()
     };
-    let id = api.0.engine.send_retained(request, Duration::ZERO).await.unwrap().invocation;
+    let id = api.0.engine.send(request).await.unwrap().invocation;
     let recording = api.admin(&format!("GET /invocations/{id}/recording"), Value::Null).await;
     let input: abide_api::Binary = serde_json::from_value(recording["journal"][0]["payload"].clone()).unwrap();
     let input = String::from_utf8_lossy(&input.0);

@@ -2,7 +2,7 @@ use super::*;
 
 const PATH: &str = "/internal/invocations_batch_operations";
 
-async fn batch(api: &TestApi, order: &str, body: Value) -> Value {
+pub(super) async fn batch(api: &TestApi, order: &str, body: Value) -> Value {
     let (status, done) = api.send(Method::POST, &format!("/v3{PATH}/{order}"), &body.to_string()).await;
     assert_eq!(status, 200, "{done}");
     done
@@ -62,14 +62,14 @@ async fn restart_by_filter_skips_cancelled_invocations_unless_it_names_them() {
     assert_eq!(by_id["succeeded"][0]["old_invocation_id"], cancelled);
 }
 
-async fn ui(api: &TestApi, method: Method, path: &str, form: String) -> Response {
+pub(super) async fn ui(api: &TestApi, method: Method, path: &str, form: String) -> Response {
     let request = Request::builder().method(method).uri(path).header("host", "localhost");
     let request = request.header("origin", "http://localhost").header("sec-fetch-site", "same-origin");
     let request = request.header("content-type", "application/x-www-form-urlencoded");
     api.router.clone().oneshot(request.body(Body::from(form)).unwrap()).await.unwrap()
 }
 
-async fn html(response: Response) -> String {
+pub(super) async fn html(response: Response) -> String {
     String::from_utf8(response.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap()
 }
 

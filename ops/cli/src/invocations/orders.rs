@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use abide_api::{Batch, BatchDone, InvocationDetails, InvocationOrder, Invocations, Status, Succeeded};
+use abide_model::error::ALREADY_REPEATED;
 use clap::Args;
 use serde_json::{Value, json};
 use ureq::http::Method;
@@ -11,7 +12,7 @@ use super::filter::{FilterArgs, with_default_statuses};
 use super::list;
 use crate::api::{ParsedResponse, Path};
 use crate::context::CliContext;
-use crate::error::CliError;
+use crate::error::{CliError, Exit};
 use crate::output::Console;
 use crate::table;
 use crate::text::{Style, clean, count};
@@ -168,9 +169,34 @@ pub(super) fn run(context: &CliContext, chosen: &SelectionArgs, order: &OrderReq
     outcome.more = matched.as_ref().is_some_and(|matched| count_of(matched) > bulk);
     outcome.matched = matched.map(|_| bulk);
     for id in &chosen.ids {
-        outcome.add(context, order, id)?;
+        outcome.add(context, id, &order.path(id))?;
+    }
+    if let ([id], None) = (chosen.ids.as_slice(), &filter)
+        && outcome.first_error.as_ref().is_some_and(is_already_repeated)
+    {
+        let latest = confirm_repeat(context, id)?;
+        outcome = OrderReport::default();
+        outcome.add(context, id, &order.path(id).with("again", latest))?;
     }
     outcome.report(context, order)
+}
+
+fn is_already_repeated(error: &CliError) -> bool {
+    matches!(error, CliError::Answered { code: Some(code), .. } if *code == ALREADY_REPEATED.to_string())
+}
+
+/// Shows the latest repeat of `id`, and asks whether to run it once more. Returns the id of that repeat.
+fn confirm_repeat(context: &CliContext, id: &str) -> Result<Option<String>, CliError> {
+    let describe = |id: &str| context.admin.get::<InvocationDetails>(&Path::of(["invocations", id]));
+    let Some(latest) = describe(id)?.read().latest_repeat else { return Ok(None) };
+    let status = match describe(&latest) {
+        Ok(found) => list::status(&found.read().summary).0,
+        Err(error) if error.exit() == Exit::NotFound => "no longer kept",
+        Err(error) => return Err(error),
+    };
+    context.output.note(&format!("{id} was already repeated. Its latest repeat is {} ({status}).", clean(&latest)));
+    context.output.confirm(&format!("Run {id} once more?"))?;
+    Ok(Some(latest))
 }
 
 fn count_of(done: &BatchDone) -> usize {
@@ -212,6 +238,7 @@ fn preview(
         context.output.note(&format!("{} {verb} `{filter}`{less}.", invocations(matched)));
         if order.verb == InvocationOrder::Restart {
             context.output.note("Cancelled invocations are skipped, unless the filter has ids or `error=cancel`.");
+            context.output.note("Invocations that were already repeated are skipped too.");
         }
         if matched > 0 {
             // Show only invocations that the order applies to, as the dry run counts them.
@@ -219,7 +246,7 @@ fn preview(
             let filter = with_default_statuses(filter, Status::ALL.into_iter().filter(applies));
             let path = Path::of(["invocations"]).with("filter", Some(filter)).with("limit", Some(SAMPLE));
             let mut sample = context.admin.get::<Invocations>(&path)?.read();
-            // A restart skips cancelled invocations, but the list has them.
+            // A restart skips cancelled and repeated invocations, but the list has them.
             if let (InvocationOrder::Restart, Some(ids)) = (order.verb, &dry.invocation_ids) {
                 sample.invocations.retain(|invocation| ids.contains(&invocation.id));
             }
@@ -307,8 +334,8 @@ impl OrderReport {
     }
 
     /// Sends the order for one id. Fails if the server is unreachable, and records any other error.
-    fn add(&mut self, context: &CliContext, order: &OrderRequest, id: &str) -> Result<(), CliError> {
-        match context.admin.send(&Method::PATCH, &order.path(id))?.success() {
+    fn add(&mut self, context: &CliContext, id: &str, path: &Path) -> Result<(), CliError> {
+        match context.admin.send(&Method::PATCH, path)?.success() {
             Ok(answer) => {
                 self.created.extend(answer.renewed().map(|new| (id.to_owned(), new)));
                 if answer.status == 202 {

@@ -45,6 +45,28 @@ fn reversible_orders_need_no_confirmation() {
 }
 
 #[test]
+fn second_restart_of_one_id_needs_a_confirmation_and_several_ids_get_none() {
+    let answers = [
+        ("PATCH /invocations/inv_1a/restart-as-new?again=inv_1c", 200, r#"{"new_invocation_id":"inv_1n"}"#),
+        ("PATCH /invocations/", 409, r#"{"message":"already repeated as inv_1b","abide_code":"AB0439"}"#),
+        ("GET /invocations/inv_1a", 200, &serde_json::to_string(&repeated_invocation()).unwrap()),
+    ];
+    let fake = FakeServer::start(&answers);
+    let is_confirmed = |fake: &FakeServer| fake.lines().iter().any(|line| line.contains("again="));
+
+    let ran = fake.run(&["inv", "restart", "inv_1a"]);
+    assert!(ran.code == 2 && ran.err.contains("inv_1c") && ran.err.contains("--yes"), "{ran:?}");
+    assert_eq!(fake.run(&["inv", "restart", "inv_1a", "inv_1z", "-y"]).code, 1);
+    assert!(!is_confirmed(&fake));
+
+    assert_eq!(fake.run(&["inv", "restart", "inv_1a", "-y"]).out, "inv_1a restarted as inv_1n\n");
+}
+
+fn repeated_invocation() -> abide_api::InvocationDetails {
+    abide_api::InvocationDetails { latest_repeat: Some("inv_1c".into()), ..Default::default() }
+}
+
+#[test]
 fn failed_order_does_not_stop_the_others() {
     let fake = FakeServer::start(&[
         ("PATCH /invocations/inv_1a/kill", 409, r#"{"message":"already completed"}"#),

@@ -77,7 +77,9 @@ async fn question(visit: &Visit, draft: &Draft) -> Result<Panel, ApiError> {
         InvocationOrder::Cancel => ("Their handlers can still undo their work.", true),
         InvocationOrder::Kill => ("They end immediately, and their work is not undone.", true),
         InvocationOrder::Purge | InvocationOrder::PurgeJournal => ("The records cannot be restored.", true),
-        InvocationOrder::Restart => ("Each one with a stored journal starts again as a new invocation.", false),
+        InvocationOrder::Restart => {
+            ("Each one with a stored journal starts again as a new invocation, unless it was already run again.", false)
+        }
         InvocationOrder::Pause => ("They keep their keys until you resume them.", false),
         InvocationOrder::Resume | InvocationOrder::Reschedule => ("Each one starts its next attempt.", false),
     };

@@ -20,7 +20,7 @@ pub(crate) fn action(visit: &Visit, service: &str, handler: &str) -> Action {
     Action::new(visit, Subject::Handler, "").with("service", service).with("handler", handler)
 }
 
-pub(super) fn path(service: &str, handler: &str) -> Address {
+fn path(service: &str, handler: &str) -> Address {
     Address::new("/services").join(service).join("handlers").join(handler)
 }
 

@@ -57,7 +57,7 @@ pub(super) async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiErro
             };
             Panel::form(format!("Reschedule {target}"), body, "Reschedule call")
         }
-        InvocationOrder::Restart => restart::panel(&found, draft),
+        InvocationOrder::Restart => restart::panel(visit, &found, draft).await,
         order if !draft.status().is_success() => Panel::message(format!("Couldn't {order} {target}")),
         _ => return Err(invalid_form()),
     })

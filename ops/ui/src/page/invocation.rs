@@ -12,7 +12,7 @@ use maud::{Markup, html};
 
 use self::search::StepFilter;
 use super::PageContent;
-use crate::act::{Action, Subject, invocation};
+use crate::act::{Action, Subject, invocation, restart};
 use crate::address::Address;
 use crate::api::ApiError;
 use crate::text;
@@ -31,13 +31,15 @@ pub(super) async fn page(visit: &Visit, id: &str) -> Result<PageContent, ApiErro
             None => steps::load(visit, &found).await,
         }
     };
-    let (lines, details) = tokio::join!(lines, details::card(visit, &found));
+    let (lines, details, repeat) =
+        tokio::join!(lines, details::card(visit, &found), restart::repeat_notice(visit, &found));
     let title = html! { span { (text::name(&found.target)) } " " (widget::status(&found)) };
     let body = html! {
         (widget::parent("Invocations", &Address::list("")))
         (widget::heading(title, html! { code { (found.id) } (widget::copy("id")) }, orders(visit, &found)))
         div class="columns" {
             div {
+                (repeat)
                 (situation(visit, &found))
                 (transaction::card(found.transaction.as_deref()))
                 (widget::or_error(lines, |lines| timeline::card(&found, &lines, search::tools(visit, &found, &lines))))
@@ -131,6 +133,7 @@ fn orders(visit: &Visit, found: &Invocation) -> Markup {
             Status::BackingOff => (order(Resume).primary().submits("Retry now")),
             Status::Paused => (order(Resume).primary().submits("Resume")),
             Status::Scheduled => (order(Reschedule).primary().opens("Reschedule")),
+            Status::Completed if found.transaction.is_none() && found.repeated_as.is_some() => (order(Restart).opens("Run again")),
             Status::Completed if found.transaction.is_none() => (order(Restart).primary().opens("Run again")),
             _ => {}
         }

@@ -8,7 +8,8 @@ use super::{add_schedule, idle, invocation, ui};
 async fn forms_rerun_calls_edit_schedules_and_resend_letters() {
     let Some((_program, process, browser)) = idle().await else { return };
     process.ingress.json("/Report/export", 3).expect().await;
-    browser.open(&ui(&process, &invocation(&process.admin, "handler=export").await)).await;
+    let first_export = ui(&process, &invocation(&process.admin, "handler=export").await);
+    browser.open(&first_export).await;
     browser.click("", "Run again").await;
     browser.click("", "write row 3 (entry 5)").await;
     browser.write("", "value", "4").await;
@@ -21,6 +22,11 @@ async fn forms_rerun_calls_edit_schedules_and_resend_letters() {
     browser.write("", "value", "5").await;
     browser.click("", "Start invocation").await;
     browser.sees("Result 5").await;
+    browser.open(&first_export).await;
+    browser.sees("This invocation was already run again").await;
+    browser.click("", "Run again").await;
+    browser.click("", "Run once more").await;
+    browser.sees("Restarted from").await;
 
     add_schedule(&process).await;
     browser.click("", "Schedules").await;

@@ -304,13 +304,16 @@ async fn step_runs_again_after_a_restart_redrive_or_erasure_but_not_after_a_depl
 
     let flow = send(&node.ingress, "once", json!({ "customer": "restarted" })).await;
     database.assert_billed_once(&node.ingress, &flow, "restarted").await;
+    let mut confirmation = String::new();
     for (from, invoices) in [(2, 1), (0, 2)] {
         let restart = node
             .admin
-            .request(hyper::Method::PATCH, &format!("/invocations/{flow}/restart-as-new?from={from}"))
+            .request(hyper::Method::PATCH, &format!("/invocations/{flow}/restart-as-new?from={from}{confirmation}"))
             .ok::<Value>()
             .await;
-        let id: f64 = result(&node.ingress, restart["new_invocation_id"].as_str().unwrap()).await.json();
+        let repeat = restart["new_invocation_id"].as_str().unwrap();
+        confirmation = format!("&again={repeat}");
+        let id: f64 = result(&node.ingress, repeat).await.json();
         let all = database.invoices("restarted").await;
         assert_eq!((all.len(), all.last()), (invoices, Some(&id)));
     }

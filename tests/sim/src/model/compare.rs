@@ -197,6 +197,8 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         journal_retention_ms: inv.terms.journal,
         state_ttl_ms: inv.terms.ttl,
         one_way: inv.terms.one_way,
+        awaited_ms: 0,
+        replaces_letter: inv.terms.replaces_letter,
         version: inv.version.clone(),
         schedule: inv.terms.schedule.clone(),
         restarted_from: inv.terms.repeats.clone(),
@@ -278,6 +280,8 @@ fn completion(kept: &ResultModel) -> CompletionRow {
         retention_ms: kept.terms.retention,
         journal_retention_ms: kept.terms.journal,
         one_way: kept.terms.one_way,
+        awaited_ms: 0,
+        repeated_as: kept.repeated_as.clone(),
         remembered: false,
         was_obstructed: kept.was_obstructed,
         input_checksum: 0,
@@ -350,7 +354,7 @@ fn expiries(view: &dyn RawView, part: &PartitionModel, rows: &BTreeMap<ObjectId,
     }
     let mut found: Vec<_> = all::<Expiries>(view)?.into_iter().map(|(key, _)| key).collect();
     // The comparisons of collections and indexes have checked their entries.
-    found.retain(|key| !matches!(key.what, Expiry::Entries(_) | Expiry::Index(_)));
+    found.retain(|key| !matches!(key.what, Expiry::Entries(_) | Expiry::Index(_) | Expiry::Receipt(_)));
     found.retain(|key| !matches!(key.what, Expiry::Feed(_) | Expiry::FeedMark { .. } | Expiry::ErasureRecord(_)));
     // An ordered result is its own entry.
     for ((due, id), _) in all::<Results>(view)? {

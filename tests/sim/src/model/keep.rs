@@ -3,6 +3,7 @@
 use abide_model::command::{Outcome, Target};
 use abide_model::id::InvocationId;
 use abide_model::table::Expiry;
+use bytes::Bytes;
 
 use super::{JournalItem, ModelOptions, PartitionModel, ResultModel, is_run};
 
@@ -40,6 +41,7 @@ impl PartitionModel {
             version: version.to_owned(),
             terms: terms.clone(),
             was_obstructed: false,
+            repeated_as: Bytes::new(),
         };
         self.kept.insert(id, kept);
     }

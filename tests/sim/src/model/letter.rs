@@ -1,6 +1,7 @@
 //! Dead letters.
 
 use abide_model::command::{Access, Form, Invoke, LetterCommand, Outcome, OutcomeKind, Target};
+use abide_model::error::CONFLICT;
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX};
 use abide_model::protocol::{
@@ -18,7 +19,8 @@ impl PartitionModel {
         let Some(OutcomeKind::Failure(failure)) = &outcome.kind else { return };
         let unobserved = inv.terms.one_way || (by == EndCause::Exhaustion && inv.sinks.is_empty());
         let was_cancelled = inv.journal.iter().any(is_cancel);
-        let wanted = by == EndCause::Order || (was_cancelled && outcome.is_cancellation());
+        let cannot_continue = inv.terms.replaces_letter && failure.has_code(CONFLICT);
+        let wanted = (by == EndCause::Order && !cannot_continue) || (was_cancelled && outcome.is_cancellation());
         let refused = by == EndCause::Itself && inv.target.run_object().is_some();
         if !unobserved || wanted || refused || inv.target.form() == Form::Edit {
             return;
@@ -102,6 +104,11 @@ impl PartitionModel {
             let is_erased = letter.target.as_ref().is_some_and(|target| self.erasures.hides(target));
             if runs || letter.was_cancelled || is_erased || !self.is_free(&command.redrive_as) {
                 return;
+            }
+            if command.records_repeat
+                && let Some(new) = InvocationId::from_bytes(&command.redrive_as)
+            {
+                self.mark_repeated(&letter.invocation, letter.failed_at, new);
             }
             self.accept(&Invoke {
                 id: command.redrive_as.clone(),

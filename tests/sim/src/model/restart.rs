@@ -24,6 +24,10 @@ impl PartitionModel {
         if unfit || kept.journal.is_empty() || !self.is_free(&control.new_id) || keep > kept.journal.len() {
             return;
         }
+        let planned = control.repeat.as_deref();
+        if planned.is_some_and(|repeat| repeat.original.ended_at != kept.ended_at || !self.may_repeat(repeat)) {
+            return;
+        }
         let (Some(new), Some((mut journal, sleeps))) =
             (InvocationId::from_bytes(&control.new_id), repeated(&kept.journal, keep))
         else {
@@ -54,7 +58,10 @@ impl PartitionModel {
             None => pinned,
             Some(requested) => Some(requested.clone()).filter(|version| !version.is_empty()),
         };
+        let replaces_letter = planned.is_some_and(|repeat| self.record_repeat(repeat, new));
         let terms = ModelOptions {
+            one_way: kept.terms.one_way || replaces_letter,
+            replaces_letter,
             execute_at: 0,
             schedule: String::new(),
             repeats: binary(id),

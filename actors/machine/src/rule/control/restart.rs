@@ -3,6 +3,7 @@
 //! | case | result |
 //! |---|---|
 //! | the run of a workflow, or a state edit | 422: a key has one run, and an edit can be submitted again |
+//! | it was repeated before, and the order does not confirm that | 409; see [`repeat`] |
 //! | the journal was not retained | 410 |
 //! | the new id is malformed or belongs to another partition | 400 |
 //! | the new id is known | 409 |
@@ -32,7 +33,7 @@ use bytes::Bytes;
 
 use super::{kept, resume};
 use crate::rule::sleeps::{self, OpenSleeps};
-use crate::rule::{accept, erasure, new_id, refusal, start};
+use crate::rule::{accept, erasure, new_id, refusal, repeat, start};
 use crate::txn::Txn;
 
 pub(super) fn restart(
@@ -52,6 +53,11 @@ pub(super) fn restart(
     }
     if target.form() == Form::Edit {
         return Ok(refusal::unsupported(format!("{id} is an edit of a state: make it anew")));
+    }
+    if let Some(planned) = &control.repeat
+        && let Some(failure) = repeat::refusal_of_restart(txn, planned, row)?
+    {
+        return Ok(Answer::Refused(failure));
     }
     if row.journal_len == 0 {
         let text = format!("the journal of invocation {id} is not kept any more: invoke the handler anew");
@@ -79,7 +85,15 @@ pub(super) fn restart(
     if let Some(failure) = kept::refusal(txn, &target, &copy.entries)? {
         return Ok(Answer::Refused(failure));
     }
-    let again = again(txn, id, row, target, control);
+    let mut again = again(txn, id, row, target, control);
+    if let Some(planned) = &control.repeat
+        && repeat::record(txn, planned, new)?
+    {
+        // The work must not vanish from the dead letters if it fails again.
+        again.one_way = true;
+        again.awaited_ms = 0;
+        again.replaces_letter = true;
+    }
     begin(txn, new, copy, again)?;
     Ok(Answer::Created(new))
 }
@@ -95,6 +109,7 @@ fn again(txn: &mut Txn<'_>, id: InvocationId, row: &CompletionRow, target: Targe
         journal_retention_ms: row.journal_retention_ms,
         state_ttl_ms: row.state_ttl_ms,
         one_way: row.one_way,
+        awaited_ms: row.awaited_ms,
         caller: row.caller.clone(),
         // A copied step may have read the caller.
         owner: row.outcome.as_ref().and_then(|outcome| outcome.owner.clone()),

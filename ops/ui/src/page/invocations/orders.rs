@@ -50,7 +50,12 @@ pub(super) fn checkbox(invocation: &Invocation) -> Markup {
     let applies = |order: &InvocationOrder| {
         batch::statuses(*order).contains(&invocation.status)
             && match order {
-                Restart => invocation.journal_size > 0 && !invocation.remembered && invocation.transaction.is_none(),
+                Restart => {
+                    invocation.journal_size > 0
+                        && !invocation.remembered
+                        && invocation.transaction.is_none()
+                        && invocation.repeated_as.is_none()
+                }
                 Pause if invocation.prepared => false,
                 Purge => invocation.expires_at.is_some(),
                 _ => true,
