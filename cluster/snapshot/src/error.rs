@@ -4,7 +4,8 @@ use crate::{BackupKeyError, PartHash, SnapshotId, Tag};
 
 /// An object store operation failed. No variant carries credentials.
 ///
-/// [`RetryingStore`](crate::RetryingStore) retries only [`Unavailable`](Self::Unavailable).
+/// [`RetryingStore`](crate::RetryingStore) retries only [`Unavailable`](Self::Unavailable) and
+/// [`Throttled`](Self::Throttled).
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
@@ -18,6 +19,10 @@ pub enum StoreError {
     /// The store is unreachable or overloaded. A write may still have succeeded.
     #[error("cannot {action} `{key}`: {reason}; the store is unavailable, check the network and the service")]
     Unavailable { action: &'static str, key: String, reason: String },
+
+    /// The store has answered 429, so a retry must wait for its limit.
+    #[error("cannot {action} `{key}`: {reason}; the store limits the rate of requests")]
+    Throttled { action: &'static str, key: String, reason: String },
 
     /// Authentication or authorization failed.
     #[error(
@@ -55,7 +60,7 @@ impl StoreError {
         match self {
             Self::NotFound { .. } => "SN001",
             Self::PreconditionFailed { .. } => "SN002",
-            Self::Unavailable { .. } => "SN003",
+            Self::Unavailable { .. } | Self::Throttled { .. } => "SN003",
             Self::Denied { .. } => "SN004",
             Self::Unsupported { .. } => "SN005",
             Self::Corrupt { .. } => "SN006",
@@ -68,7 +73,7 @@ impl StoreError {
     /// Whether the same request may succeed later.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        matches!(self, Self::Unavailable { .. })
+        matches!(self, Self::Unavailable { .. } | Self::Throttled { .. })
     }
 }
 

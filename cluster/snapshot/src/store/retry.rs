@@ -10,6 +10,9 @@ use crate::{
     store::{Depth, ObjectInfo, ObjectPage, ObjectStore, StoreFuture, StoredObject, Tag},
 };
 
+/// The time that is added to the pause after [`StoreError::Throttled`]. Google allows one change of an object per second.
+const THROTTLED_PAUSE: Duration = Duration::from_secs(1);
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoreRetryPolicy {
     /// Attempts in all, at least 1.
@@ -34,7 +37,7 @@ impl Default for StoreRetryPolicy {
     }
 }
 
-/// Retries operations that fail with [`StoreError::Unavailable`]. Needs tokio's timer.
+/// Retries operations whose error [is retryable](StoreError::is_retryable). Needs tokio's timer.
 ///
 /// After a lost response, a conditional write may conflict with itself. It counts as successful if the object has
 /// exactly its content.
@@ -68,7 +71,10 @@ impl RetryingStore {
             if number >= self.policy.attempts {
                 return (Err(error), is_unknown);
             }
-            let pause = jittered(backoff.next_pause());
+            let mut pause = jittered(backoff.next_pause());
+            if matches!(error, StoreError::Throttled { .. }) {
+                pause += THROTTLED_PAUSE;
+            }
             tracing::debug!(store = %self.store.describe(), %error, number, ?pause, "attempt at the object store failed");
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;

@@ -3,6 +3,7 @@
 //! Every store gets explicit credentials and a loopback endpoint, because the default ones ask a metadata service.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use abide_snapshot::{
     CloudStore, Depth, Location, ObjectStore, RetryingStore, StoreError, Tag, store::probe_conditions,
@@ -98,6 +99,39 @@ async fn google_retry_after_lost_response_recognizes_own_write() {
 }
 
 #[tokio::test]
+async fn google_write_after_429_waits_for_the_limit_of_its_object() {
+    let gcs = TestGcs::start();
+    let store = RetryingStore::new(google(&gcs), quick());
+    gcs.set_fault(Fault::Status(429), 1);
+    let begun = Instant::now();
+    store.put("key", "one".into()).await.unwrap();
+    // A slow machine can only lengthen this time.
+    assert!(begun.elapsed() >= Duration::from_secs(1));
+    assert_eq!(gcs.requests(), 2);
+}
+
+#[tokio::test]
+async fn google_key_with_a_byte_order_mark_is_read() {
+    // Without OAuth, the client needs no real private key.
+    const KEY: &str =
+        r#"{"type":"service_account","private_key":"","private_key_id":"1","client_email":"a@b","disable_oauth":true}"#;
+    let gcs = TestGcs::start();
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("key.json");
+    let marked = format!("\u{feff}{KEY}");
+
+    let mut stores = vec![open_with(&gcs.location(""), &[("GOOGLE_SERVICE_ACCOUNT_KEY", &marked)]).unwrap()];
+    for content in [marked.clone().into_bytes(), marked.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+        std::fs::write(&path, content).unwrap();
+        stores
+            .push(open_with(&gcs.location(""), &[("GOOGLE_APPLICATION_CREDENTIALS", path.to_str().unwrap())]).unwrap());
+    }
+    for store in stores {
+        assert!(store.head("key").await.unwrap_err().to_string().contains("401"));
+    }
+}
+
+#[tokio::test]
 async fn google_ignoring_generations_fails_the_probe() {
     let gcs = TestGcs::start();
     gcs.set_fault(Fault::IgnoredGenerations, usize::MAX);
@@ -189,4 +223,41 @@ async fn failed_request_for_a_token_is_not_a_missing_object() {
     let store = open_with("az://backups?account=shop&endpoint=https://127.0.0.1:1", &variables).unwrap();
     assert!(every_request_fails(&*store, "SN004").await.contains("not encrypted"));
     assert_eq!(authority.requests(), requests);
+}
+
+/// Opens a container whose managed identity comes from `identity`.
+fn azure_with_identity(server: &TestGcs, identity: &TestGcs, more: &[(&str, &str)]) -> Arc<dyn ObjectStore> {
+    let location = format!("az://backups?account=shop&endpoint={}&allow_http=true", server.endpoint());
+    let endpoint = format!("{}/token", identity.endpoint());
+    open_with(&location, &[&[("IDENTITY_ENDPOINT", endpoint.as_str())], more].concat()).unwrap()
+}
+
+#[tokio::test]
+async fn azure_identity_service_is_retried_during_its_update() {
+    let [server, identity] = [TestGcs::start(), TestGcs::start()];
+    let store = RetryingStore::new(azure_with_identity(&server, &identity, &[]), quick());
+    for (status, code, attempts) in [(404, "SN003", 4), (410, "SN003", 4), (400, "SN004", 1)] {
+        let before = identity.requests();
+        identity.set_fault(Fault::Status(status), usize::MAX);
+        assert_eq!(store.get("key", 10).await.unwrap_err().code(), code, "{status}");
+        assert_eq!(identity.requests() - before, attempts, "{status}");
+    }
+    assert_eq!(server.requests(), 0);
+}
+
+#[tokio::test]
+async fn azure_connection_string_is_named_unless_other_credentials_replace_it() {
+    const STRING: (&str, &str) = ("AZURE_STORAGE_CONNECTION_STRING", "AccountName=shop;AccountKey=hunter2");
+    let [server, identity] = [TestGcs::start(), TestGcs::start()];
+    identity.set_fault(Fault::Status(400), usize::MAX);
+    server.set_fault(Fault::Status(403), usize::MAX);
+    for (variables, is_named) in
+        [(&[STRING][..], true), (&[], false), (&[STRING, ("AZURE_STORAGE_KEY", "a2V5")], false)]
+    {
+        let texts = every_request_fails(&*azure_with_identity(&server, &identity, variables), "SN004").await;
+        assert_eq!((texts.contains(STRING.0), texts.contains("hunter2")), (is_named, false), "{texts}");
+    }
+
+    let error = open_with("az://backups?endpoint=https://127.0.0.1:1", &[STRING]).err().unwrap();
+    assert!(error.to_string().contains(STRING.0), "{error}");
 }

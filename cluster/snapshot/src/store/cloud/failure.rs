@@ -15,6 +15,10 @@ use crate::{
 pub(super) struct RequestFailure {
     /// The host of a request for a token. `None` for a request to the store.
     pub(super) token_host: Option<String>,
+    /// Whether the request went to the service of Azure's managed identities.
+    pub(super) is_azure_identity: bool,
+    /// A likely cause of missing or refused credentials.
+    pub(super) credentials_hint: Option<&'static str>,
     pub(super) cause: Cause,
 }
 
@@ -54,12 +58,21 @@ pub(super) fn classify(action: &'static str, key: &str, error: &object_store::Er
     let Some(failure) = sources(error).find_map(<dyn Error>::downcast_ref::<RequestFailure>) else {
         return classify_after_success(action, key, error);
     };
-    let RequestFailure { token_host, cause } = failure;
+    let RequestFailure { token_host, is_azure_identity, credentials_hint, cause } = failure;
+    let with_hint = |reason: String| match credentials_hint {
+        Some(hint) => format!("{reason}; {hint}"),
+        None => reason,
+    };
 
     // The status of a token service says nothing about the object. Its 404 must not pass for a store without backups.
     if let Some(host) = token_host {
-        let reason = shorten(format!("cannot get credentials from {host}: {cause}").trim_end());
+        let reason = with_hint(shorten(format!("cannot get credentials from {host}: {cause}").trim_end()));
         return match cause {
+            Cause::Response { status: 429, .. } => StoreError::Throttled { action, key, reason },
+            // Azure's service answers with these statuses while it is updated.
+            Cause::Response { status: 404 | 410, .. } if *is_azure_identity => {
+                StoreError::Unavailable { action, key, reason }
+            }
             Cause::Response { status, .. } if is_transient(*status) => StoreError::Unavailable { action, key, reason },
             Cause::Connection(_) => StoreError::Unavailable { action, key, reason },
             Cause::Response { .. } | Cause::Unsent(_) => StoreError::Denied { action, key, reason },
@@ -70,6 +83,9 @@ pub(super) fn classify(action: &'static str, key: &str, error: &object_store::Er
     match cause {
         Cause::Unsent(_) => StoreError::Rejected { action, key, reason },
         Cause::Connection(_) => StoreError::Unavailable { action, key, reason },
+        Cause::Response { status: status @ (401 | 403), code, .. } => {
+            classify_status(action, key, *status, code, with_hint(reason))
+        }
         Cause::Response { status, code, .. } => classify_status(action, key, *status, code, reason),
     }
 }
@@ -94,14 +110,15 @@ fn classify_status(action: &'static str, key: String, status: u16, code: &str, r
         (404, _) if action != "list" => StoreError::NotFound { key },
         (412, _) | (409, "BlobAlreadyExists") => StoreError::PreconditionFailed { key },
         (401 | 403, _) => StoreError::Denied { action, key, reason },
+        (429, _) => StoreError::Throttled { action, key, reason },
         _ if is_transient(status) => StoreError::Unavailable { action, key, reason },
         _ => StoreError::Rejected { action, key, reason },
     }
 }
 
-/// 409 can mean two writes at the same time. Google answers 429 to more than one write a second to one object.
+/// 409 can mean two writes at the same time.
 fn is_transient(status: u16) -> bool {
-    matches!(status, 408 | 409 | 429 | 500..)
+    matches!(status, 408 | 409 | 500..)
 }
 
 #[cfg(test)]

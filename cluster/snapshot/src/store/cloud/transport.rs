@@ -30,12 +30,14 @@ pub(super) struct Connector {
     store: Uri,
     /// Plain HTTP works without authorities, so their absence fails only requests over TLS.
     authorities: Arc<Result<Authorities, NoSystemAuthorities>>,
+    /// A likely cause of missing or refused credentials, which such errors name.
+    pub(super) credentials_hint: Option<&'static str>,
 }
 
 impl Connector {
     pub(super) fn new(endpoint: &str) -> Result<Self, String> {
         let store = endpoint.parse().map_err(|_| "the endpoint is not a URL")?;
-        Ok(Self { store, authorities: Arc::new(Authorities::system()) })
+        Ok(Self { store, authorities: Arc::new(Authorities::system()), credentials_hint: None })
     }
 
     fn is_store(&self, uri: &Uri) -> bool {
@@ -108,7 +110,14 @@ impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let uri = request.uri();
         let token_host = (!self.connector.is_store(uri)).then(|| uri.host().unwrap_or_default().to_owned());
+        // The service has several addresses, and only its requests have this header.
+        let is_azure_identity = request.headers().contains_key("metadata");
+        let credentials_hint = self.connector.credentials_hint;
+
         let response = self.send(request).await;
-        response.map_err(|cause| HttpError::new(HttpErrorKind::Unknown, RequestFailure { token_host, cause }))
+        response.map_err(|cause| {
+            let failure = RequestFailure { token_host, is_azure_identity, credentials_hint, cause };
+            HttpError::new(HttpErrorKind::Unknown, failure)
+        })
     }
 }
