@@ -13,6 +13,8 @@ const PLACES_MAX: usize = 1_000;
 thread_local! {
     /// Whether this thread runs user code whose panics are caught.
     static CATCHES: Cell<bool> = const { Cell::new(false) };
+    /// Whether this thread gives invented values to user code, whose panics are then no faults.
+    static PROBES: Cell<bool> = const { Cell::new(false) };
     /// The latest panic of that code. A payload has no location, so the hook passes it on here.
     static LATEST: Cell<Option<CaughtPanic>> = const { Cell::new(None) };
 }
@@ -53,6 +55,9 @@ pub fn print_panics_once() {
     let printed = Mutex::new(BTreeSet::new());
     let print = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
+        if PROBES.get() && cfg!(panic = "unwind") {
+            return;
+        }
         let is_known = |place: &Location<'_>| {
             let mut printed = printed.lock().unwrap_or_else(PoisonError::into_inner);
             let place = (place.file().to_owned(), place.line(), place.column());
@@ -66,6 +71,14 @@ pub fn print_panics_once() {
             print(panic);
         }
     }));
+}
+
+/// Runs `probe`, which must catch the panics of user code. The hook of [`print_panics_once`] does not print them.
+pub fn hiding_panics<T>(probe: impl FnOnce() -> T) -> T {
+    let outer = PROBES.replace(true);
+    let result = probe();
+    PROBES.set(outer);
+    result
 }
 
 /// Runs user code and returns its panic as an error.

@@ -73,7 +73,7 @@ mod testing;
 pub use admission::Retention;
 pub use env::not_registered;
 pub use event::{AttemptRef, Fields, HostEvent, Queued, StartAttempt};
-pub use guard::print_panics_once;
+pub use guard::{hiding_panics, print_panics_once};
 pub use host::{Host, HostHandle, StartError};
 pub use parking::CallResponder;
 pub use port::{Completion, DirectCall, HostRequest, Job, Port, Refusal, Refused, Responder, Waiter};

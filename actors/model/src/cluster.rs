@@ -263,3 +263,19 @@ pub struct SettingRow {
     #[prost(uint64, tag = "2")]
     pub changed_at: u64,
 }
+
+/// The forms in which the accepted builds store the state of one object or workflow. Since level 17.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct TypeHistoryRow {
+    /// Counts the changes of this row, from 1.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// Only starting nodes interpret it.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub json: Bytes,
+}
+
+impl TypeHistoryRow {
+    /// The size limit of [`Self::json`], in bytes.
+    pub const JSON_BYTES_MAX: usize = 1 << 20;
+}

@@ -28,7 +28,7 @@ use crate::subscription::Ingest;
 use crate::transaction::PartLink;
 pub use meta::{
     AnnounceNode, Deploy, FoundCluster, JoinNode, MetaAction, MetaCommand, PinLeader, PlaceReplicas, RaiseFeatures,
-    SetNodeState, SetSetting, Undeploy,
+    RecordType, SetNodeState, SetSetting, Undeploy,
 };
 pub use order::{Control, LetterCommand, Receipt, Verb};
 pub use priority::{Priority, UnknownPriority};

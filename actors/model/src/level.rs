@@ -33,6 +33,8 @@ pub const AUTHENTICATED_PEERS: u8 = LEVEL_17;
 
 /// An unset `partition_builds` means `one`. Below this level it means `mixed`, because all leaders must agree.
 pub const ONE_BUILD_BY_DEFAULT: u8 = LEVEL_17;
+/// The meta group records the stored types of each build, and a starting node compares its own with them.
+pub const TYPE_HISTORIES: u8 = LEVEL_17;
 /// A client's request with an idempotency key stores its [digest](crate::idempotency::RequestDigest).
 pub const REQUEST_DIGESTS: u8 = LEVEL_17;
 /// A request that a client may retry keeps its result if it is cancelled or killed before its start.

@@ -34,6 +34,7 @@
 //! | 1A | [`CrowdedMailboxes`] | service, key | – (its mailbox is at least half full) |
 //! | 1B | [`Takeovers`] | – | how far the leader has searched for the work of earlier ones |
 //! | 1C | [`ActiveBuilds`] | – | the build that runs the code |
+//! | 1D | [`TypeHistories`] | service | the accepted forms of its state; in [`PartitionId::META`] only |
 //! | 20 | [`AccessPolicy`] | – | whether tokens are required; this and all below in [`PartitionId::META`] only |
 //! | 21 | [`AccessTokens`] | name | a token, with the hash of its secret |
 //! | 22 | [`AuditEntries`] | class u8, seq u64 | an entry of the audit log |
@@ -91,7 +92,7 @@ use prost::Message;
 use crate::access::{AccessRow, AuditBoundsRow, AuditClass, AuditRow, TokenRow};
 pub use crate::cluster::{
     ClusterRow, DeploymentRow, Incarnation, NodeRow, NodeState, PlacementRow, ServiceOverrides, SettingRow,
-    TurnHandlers,
+    TurnHandlers, TypeHistoryRow,
 };
 use crate::codec;
 use crate::collection::{self, CollectionId, EntryRow};
@@ -467,6 +468,13 @@ table! {
 
 table! {
     Deployments, 0x19, "deployments", String => DeploymentRow,
+    |key, out| { out.text(key); }, |parts| { parts.text() },
+    |_key, _value| RowOwner::Meta
+}
+
+table! {
+    /// Since level 17.
+    TypeHistories, 0x1D, "type histories", String => TypeHistoryRow,
     |key, out| { out.text(key); }, |parts| { parts.text() },
     |_key, _value| RowOwner::Meta
 }

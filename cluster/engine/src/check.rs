@@ -8,7 +8,9 @@
 //! | `checker`, `state`, `work`, `losses`, `indexes`, `unique`, `leftovers` | check the pages against the new code |
 //! | `code`, `rollback`, `interfaces` | describe a build, and compare the new one with the running one |
 //! | `tally`, `report`, `render` | count the findings and present them |
+//! | [`admission`] | the part that every node runs by itself before it serves; it records the accepted types |
 
+pub mod admission;
 mod checker;
 mod code;
 mod export;
@@ -38,6 +40,8 @@ use serde::{Deserialize, Serialize};
 
 use self::checker::Checker;
 use self::code::BuildCode;
+#[cfg(feature = "testing")]
+pub(crate) use self::export::page_between;
 pub use self::export::{EXPORT_PAGE_BYTES_MAX, ExportPage};
 pub use self::report::{CheckReport, Finding, FindingKind, ReadCounts, Rollback, Verdict};
 pub use self::snapshot::SnapshotSource;
@@ -307,10 +311,22 @@ async fn read_page(
     from: Bytes,
     reader: Reader,
 ) -> Result<ExportPage, CheckError> {
+    read_page_between(engine, partition, from, Bytes::from_static(export::END), reader).await
+}
+
+async fn read_page_between(
+    engine: &Engine,
+    partition: PartitionId,
+    from: Bytes,
+    to: Bytes,
+    reader: Reader,
+) -> Result<ExportPage, CheckError> {
     let tables = engine.reader().tables(partition, export::TABLES, Freshness::Linear).await;
     let tables = tables.map_err(|error| CheckError::partition(partition, error))?;
     let is_inline = reader == Reader::Caller && tables.is_local;
-    let read = move || export::page(&*tables.view, &from).map_err(|error| CheckError::partition(partition, error.0));
+    let read = move || {
+        export::page_between(&*tables.view, &from, &to).map_err(|error| CheckError::partition(partition, error.0))
+    };
     if is_inline {
         return read();
     }

@@ -315,6 +315,9 @@ impl Engine {
         if self.holds().is_paused_after_crashes() {
             return Err(NotReady::PausedAfterCrashes);
         }
+        if self.holds().awaits_admission() {
+            return Err(NotReady::Unadmitted);
+        }
         self.cluster().check_readiness(self.partitions(), scope)
     }
 

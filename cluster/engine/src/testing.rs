@@ -11,6 +11,7 @@
 //! | `transport` | a client that retries after crashes |
 //! | `rehearsal` | replays recorded flows against changed code |
 //! | `check` | runs the check before a deploy against a world |
+//! | `admission` | compares the stored types of a deploy with the earlier ones, as a starting node does |
 //! | `crashes` | repeats a test with a crash at every commit |
 //! | `deploys` | changes the code of a world, and repeats a test with a deploy at every commit |
 //! | `erasures` | an operator's erasures |
@@ -22,6 +23,7 @@
 //! [`crate::clock`] follows tokio's paused clock, and `random` is reseeded for every process. The rest of the engine is
 //! unchanged.
 
+mod admission;
 mod cancellations;
 mod check;
 pub mod cluster;
@@ -170,6 +172,13 @@ impl WorldBuilder {
     /// Like [`WorldBuilder::keep`], but takes an executable.
     pub fn keep_with(mut self, service: Arc<dyn Executable>) -> Self {
         self.registry = self.registry.keep_with(service);
+        self
+    }
+
+    /// Lets [`World::deploy`] start this code although it cannot read or keep the stored data at `path`, as
+    /// `ServerBuilder::accept_loss` does for a node.
+    pub fn accept_loss(mut self, path: impl Into<String>) -> Self {
+        self.registry = self.registry.accept_loss(path);
         self
     }
 

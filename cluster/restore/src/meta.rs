@@ -6,7 +6,7 @@ use abide_model::access::without_session_key;
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{
     AccessPolicy, AccessTokens, Applied, AppliedRow, AuditBounds, AuditEntries, Cluster, Deployments, Holds, Nodes,
-    Placements, ScopeRules, Settings, Subscriptions, Table,
+    Placements, ScopeRules, Settings, Subscriptions, Table, TypeHistories,
 };
 use abide_model::view::ReadError;
 use abide_snapshot::Repository;
@@ -47,6 +47,8 @@ const TABLES: &[(u8, TableDecision)] = &[
     // The partitions have the offsets.
     (Subscriptions::TAG, TableDecision::Restore),
     (ScopeRules::TAG, TableDecision::Restore),
+    // The restored objects have these forms.
+    (TypeHistories::TAG, TableDecision::Restore),
 ];
 
 /// A deployment in the snapshot of the meta group. Its headers are omitted, because they may be secret.

@@ -38,6 +38,7 @@ mod runtimes;
 mod second_cluster;
 mod start;
 mod stop;
+mod stored_types;
 mod subscriptions;
 #[cfg(not(feature = "otlp"))]
 mod without_otlp;
@@ -47,6 +48,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use abide_engine::check::admission::IncompatibleTypes;
 use abide_engine::client::LocalTransport;
 use abide_engine::config::{Config, ConfigError};
 use abide_engine::driver::{DriverHandle, Fatal};
@@ -151,6 +153,9 @@ pub enum StartError {
         /// The reason for the refusal.
         source: EngineError,
     },
+    /// This build would misread or destroy the data that earlier builds have stored. The message has the remedies.
+    #[error(transparent)]
+    StoredTypes(#[from] IncompatibleTypes),
     /// The peer listener could not be bound.
     #[error("cannot listen for other nodes at {addr}: {source}; choose another `peer.addr`")]
     Peer {
@@ -194,6 +199,11 @@ pub fn start_failure_message(error: &StartError) -> String {
         StartError::Join(_) => "ops/manual/src/operate/clusters.md#add-a-node",
         StartError::Restore { .. } => "ops/manual/src/operate/backups.md#restore-at-startup",
         StartError::Access(_) => "ops/manual/src/operate/access.md",
+        StartError::StoredTypes(_) => {
+            return format!(
+                "{error}\nSee ops/manual/src/reference/deploys.md#stored-types-at-the-start in the manual."
+            );
+        }
         _ => return error.to_string(),
     };
     format!("{error}; see {page} in the manual")
@@ -208,6 +218,7 @@ pub struct Node {
     close_ingress: Stop,
     stop: Stop,
     health: Health,
+    admitted: stored_types::Admitted,
     addresses: ListenAddresses,
     certificates: ListenerCertificates,
     shutdown_delay: Duration,
@@ -259,7 +270,8 @@ impl Node {
             .map_err(|source| StartError::System { what: "the projections", source })?;
         let runtime = runtimes::background("abide-project", "the runtime of the projections", 1)?;
         let runtime = self.projection_runtime.insert(runtime).handle();
-        self.tasks.push(runtime.spawn(self.engine.projections().run(projections, &lineage, self.stop.clone())));
+        let copy = self.engine.projections().run(projections, &lineage, self.stop.clone());
+        self.tasks.push(runtime.spawn(self.admitted.before(copy)));
         Ok(())
     }
 

@@ -144,6 +144,19 @@ impl ServerBuilder {
         self
     }
 
+    /// Lets the node start although this build cannot read or keep the stored data at `path`.
+    ///
+    /// A node compares its stored types with those of earlier builds, and refuses to start if it would misread or destroy
+    /// data. Its error prints the path, such as `Cart.lines[].note`. A path also covers everything inside it.
+    ///
+    /// The cluster remembers the decision. Delete the call after the deploy, because it would also accept a later change
+    /// at that path.
+    #[must_use]
+    pub fn accept_loss(mut self, path: impl Into<String>) -> Self {
+        self.registry = self.registry.accept_loss(path);
+        self
+    }
+
     /// Declares a schedule, which the node creates or updates at every start. An unchanged schedule is left alone, so
     /// it catches up on missed runs and stays paused if an operator paused it. Operators cannot edit or delete it. A
     /// schedule that is no longer declared starts no further run. If two declarations have the same name, the last one

@@ -29,6 +29,7 @@ struct RegistryState {
     revision: AtomicU64,
     /// The names of the schedules that the program declares.
     schedules: BTreeSet<String>,
+    accepted_losses: Vec<String>,
     conflict: Option<String>,
 }
 
@@ -121,6 +122,13 @@ impl Registry {
     #[must_use]
     pub fn conflict(&self) -> Option<&str> {
         self.0.conflict.as_deref()
+    }
+
+    /// Returns the arguments of [`RegistryBuilder::accept_loss`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn accepted_losses(&self) -> &[String] {
+        &self.0.accepted_losses
     }
 
     /// Returns the current code of a service. A renamed service is found under each of its names.
@@ -242,6 +250,7 @@ pub struct RegistryBuilder {
     types: BTreeMap<(&'static str, Option<&'static str>), (TypeId, &'static str)>,
     dependencies: Dependencies,
     schedules: BTreeSet<String>,
+    accepted_losses: Vec<String>,
     conflict: Option<String>,
 }
 
@@ -375,10 +384,18 @@ impl RegistryBuilder {
         self
     }
 
+    /// Lets a node start although this code cannot read or keep the stored data at `path`, such as `Cart.lines[].note`.
+    /// A path also covers everything inside it.
+    #[must_use]
+    pub fn accept_loss(mut self, path: impl Into<String>) -> Self {
+        self.accepted_losses.push(path.into());
+        self
+    }
+
     /// Builds the registry.
     #[must_use]
     pub fn build(self) -> Registry {
-        let Self { services, constructors, kept, dependencies, schedules, mut conflict, .. } = self;
+        let Self { services, constructors, kept, dependencies, schedules, accepted_losses, mut conflict, .. } = self;
         let mut bound = Catalog { services, ..Catalog::default() };
         let mut chosen = BTreeMap::new();
         for ((service, version), binding) in kept {
@@ -408,6 +425,7 @@ impl RegistryBuilder {
             bound,
             revision: AtomicU64::new(0),
             schedules,
+            accepted_losses,
             conflict,
         }))
     }

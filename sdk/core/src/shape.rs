@@ -120,4 +120,11 @@ impl ValueType {
     pub fn member_shape(self, name: &'static str) -> Shape {
         trace::member_shape(self.0, name)
     }
+
+    /// Returns the JSON that the type or one `member` accepts, without the risk of ending the process. In a build with
+    /// `panic = "abort"`, each type with a handwritten `Deserialize` is opaque.
+    #[must_use]
+    pub fn recoverable_shape(self, member: Option<&'static str>) -> Shape {
+        trace::recoverable_shape(self.0, member)
+    }
 }

@@ -29,6 +29,8 @@ struct HoldSources {
     local: Vec<Hold>,
     stuck: Vec<Hold>,
     unconfirmed: Vec<Hold>,
+    /// Present until the cluster has accepted the stored types of this build.
+    unadmitted: Vec<Hold>,
     /// The binary ids of stuck calls whose hold an operator has ended.
     dismissed: Vec<Vec<u8>>,
     /// By service, the latest revision at which its mailboxes needed a scan. The empty name stands for all services.
@@ -146,6 +148,20 @@ impl KnownHolds {
         self.replace(&[], |sources| &mut sources.unconfirmed);
     }
 
+    /// Holds all stored work, calls and reads until [`Self::admit_build`].
+    pub fn await_admission(&self) {
+        let hold = Hold { cause: HoldCause::Unconfirmed.into(), ..Hold::default() };
+        self.replace(&[hold], |sources| &mut sources.unadmitted);
+    }
+
+    pub fn admit_build(&self) {
+        self.replace(&[], |sources| &mut sources.unadmitted);
+    }
+
+    pub fn awaits_admission(&self) -> bool {
+        !self.sources.lock().unadmitted.is_empty()
+    }
+
     /// Returns whether an operator has ended the hold of the stuck call with this binary id.
     pub(crate) fn is_dismissed(&self, id: &[u8]) -> bool {
         !id.is_empty() && self.sources.lock().dismissed.iter().any(|dismissed| dismissed == id)
@@ -189,7 +205,7 @@ impl KnownHolds {
     }
 
     fn publish(&self, sources: &mut HoldSources) {
-        let all = [&sources.stored, &sources.local, &sources.stuck, &sources.unconfirmed]
+        let all = [&sources.stored, &sources.local, &sources.stuck, &sources.unconfirmed, &sources.unadmitted]
             .into_iter()
             .chain(sources.reported.values());
         let mut holds: Vec<_> = all.flatten().cloned().map(Arc::new).collect();

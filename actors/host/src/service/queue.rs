@@ -57,8 +57,8 @@ impl StatelessTurn {
                     return self.refuse(env, Refusal::Invalid(hold.failure()));
                 }
                 (Self::Call { state: None, .. }, None) => {}
-                // A stale read needs no quorum.
-                _ if hold.cause() == HoldCause::Unconfirmed => {}
+                // A stale read needs no quorum, unless this build may misread the state.
+                _ if hold.cause() == HoldCause::Unconfirmed && !env.holds().awaits_admission() => {}
                 // The leader delays the read.
                 _ => return self.refuse(env, Refusal::NotLeader),
             }

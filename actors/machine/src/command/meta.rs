@@ -24,6 +24,7 @@ mod quota;
 mod scope_rule;
 mod setting;
 mod subscriptions;
+mod type_history;
 
 use abide_model::command::{MetaAction, MetaCommand};
 use abide_model::effect::{Answer, Effect};
@@ -70,6 +71,7 @@ fn carry_out(txn: &mut Txn<'_>, action: MetaAction) -> Result<Answer, ReadError>
         (Some(_), MetaAction::ScopeRules(command)) => scope_rule::carry_out(txn, command),
         (Some(_), MetaAction::Hold(command)) => hold::carry_out(txn, *command),
         (Some(_), MetaAction::Subscriptions(row)) => subscriptions::replace(txn, &row),
+        (Some(_), MetaAction::RecordType(command)) => type_history::record(txn, &command),
     }
 }
 

@@ -3,7 +3,7 @@
 use prost::Message;
 
 use crate::access::AccessCommand;
-use crate::cluster::{DeploymentRow, NodeInfo, NodeState};
+use crate::cluster::{DeploymentRow, NodeInfo, NodeState, TypeHistoryRow};
 use crate::hold::HoldCommand;
 use crate::scope_rule::ScopeRuleCommand;
 use crate::subscription::SubscriptionsRow;
@@ -11,7 +11,7 @@ use crate::subscription::SubscriptionsRow;
 /// A command that changes the cluster's nodes, placements or settings.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MetaCommand {
-    #[prost(oneof = "MetaAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 18")]
+    #[prost(oneof = "MetaAction", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 18, 19")]
     pub action: Option<MetaAction>,
 }
 
@@ -59,6 +59,18 @@ pub enum MetaAction {
     /// Needs level 14.
     #[prost(message, tag = "18")]
     ScopeRules(ScopeRuleCommand),
+    /// Needs [`crate::level::TYPE_HISTORIES`].
+    #[prost(message, tag = "19")]
+    RecordType(RecordType),
+}
+
+/// Replaces the history of a stored type with its next version.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct RecordType {
+    #[prost(string, tag = "1")]
+    pub service: String,
+    #[prost(message, required, tag = "2")]
+    pub row: TypeHistoryRow,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -49,7 +49,7 @@ impl RowOwner {
             AwaitingErasure ErasedRequests UnauditedErasures IndexDefinitions IndexRows IndexCounts LaterParts Prepared
             RepeatingTimers
             Claims Duplicates Holds NamedTimers ErasureSpreads TrackedServices ResultKeys TenantWords Subscriptions
-            Sources ScopeRules ImportLinks AwayKeys ImportAliases TransactionLines ActiveBuilds Results
+            Sources ScopeRules ImportLinks AwayKeys ImportAliases TransactionLines ActiveBuilds Results TypeHistories
         }
     }
 

@@ -75,7 +75,7 @@ impl<'a> Checker<'a> {
                 let code = owner(&objects[0].service);
                 let same_fields = same_fields(&objects[0].service);
                 for object in objects {
-                    state::check_object(code.as_deref(), object, &self.indexes, &same_fields, tally);
+                    state::check_object(code.as_deref(), object, Some(&self.indexes), &same_fields, tally);
                 }
             }
         }

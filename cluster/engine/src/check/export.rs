@@ -188,18 +188,27 @@ impl ExportedWork {
     }
 }
 
+/// A key after all rows.
+pub(super) const END: &[u8] = &[u8::MAX];
+
 /// Returns the page that starts at the row key `from`.
 pub(super) fn page(view: &dyn RawView, from: &[u8]) -> Result<ExportPage, ReadError> {
+    page_between(view, from, END)
+}
+
+/// Like [`page`], but the last page ends before the row key `to`.
+pub(crate) fn page_between(view: &dyn RawView, from: &[u8], to: &[u8]) -> Result<ExportPage, ReadError> {
     let mut builder = PageBuilder { view, page: ExportPage::default(), bytes: 0, rows: 0, invocations: 0 };
     for tag in SCANNED {
         let first = [tag];
-        let end = [tag + 1];
+        let after = [tag + 1];
         let start = from.max(&first[..]);
-        if start >= &end[..] {
+        let end = to.min(&after[..]);
+        if start >= end {
             continue;
         }
         let mut added = Ok(());
-        view.scan_raw(start, &end, &mut |key, value| {
+        view.scan_raw(start, end, &mut |key, value| {
             if builder.is_full() {
                 builder.page.next = Bytes::copy_from_slice(key);
                 return ControlFlow::Break(());

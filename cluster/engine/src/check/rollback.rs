@@ -5,7 +5,7 @@
 //! its flows. That structure cannot distinguish the name of a variant from its aliases, so a new alias counts as a
 //! risk.
 
-mod shapes;
+pub(super) mod shapes;
 
 use abide_sdk::host::outline::Shape;
 
@@ -209,7 +209,7 @@ impl Comparison<'_> {
                 Effect::Dropped => (Rollback, "the running build drops what the new one writes", TWO_RELEASES),
                 Effect::Unknown => (Unknown, "the builds cannot be compared here", COMPARE_TYPES),
                 // The other direction reports it under the old name.
-                Effect::Superseded => continue,
+                Effect::Superseded | Effect::Hidden => continue,
             };
             self.add(period, kind, &found.path, &format!("{consequence}: {}", found.reason), remedy);
         }
@@ -220,6 +220,7 @@ impl Comparison<'_> {
                 Effect::Unreadable => (Rollback, "cannot read", STOP_USE_FIRST),
                 Effect::Dropped => (Rollback, "drops", STOP_USE_FIRST),
                 Effect::Superseded => (Rollback, "does not see", KEEP_NAME),
+                Effect::Hidden => continue,
                 Effect::Unknown => (Unknown, "may not read", COMPARE_TYPES),
             };
             let message = format!("the new build {verb} what the running one may still write: {}", found.reason);

@@ -34,7 +34,7 @@ const STORE_ENTRIES: &str = "use an `Option` or a constant default; or accept th
 pub(super) fn check_object(
     code: Option<&dyn Executable>,
     object: &ExportedObject,
-    indexes: &IndexCheck<'_>,
+    indexes: Option<&IndexCheck<'_>>,
     same_fields: &[String],
     tally: &mut Tally,
 ) {
@@ -68,7 +68,9 @@ pub(super) fn check_object(
             for path in guarded(|| EntrySource::attach(Some(&heads), find_random)).unwrap_or_default() {
                 tally.add(Random, Place { service, subject: &path }, item, RANDOM_DEFAULT, STORE_FIELD);
             }
-            indexes.check_object(object, &comparison, tally);
+            if let Some(indexes) = indexes {
+                indexes.check_object(object, &comparison, tally);
+            }
         }
         Ok(None) => return,
         Err(panic) => return tally.add(Unreadable, whole, item, &panic, CONVERT_FIELD),

@@ -81,6 +81,8 @@ pub enum NotReady {
     CatchingUp { waiting: usize, groups: u32 },
     #[error("the node has paused its handlers for a short time, after repeated crashes outside of any handler")]
     PausedAfterCrashes,
+    #[error("the node has not compared its stored types with those of the cluster yet")]
+    Unadmitted,
     #[error("the node's disk or its copy of the cluster's tables makes no progress")]
     Stalled,
 }

@@ -262,6 +262,17 @@ impl Holds {
         Ok(())
     }
 
+    /// Ends the wait of this node's handlers for the comparison of its stored types.
+    pub(crate) fn admit_build(&self) {
+        self.containment().holds().admit_build();
+    }
+
+    /// Returns whether this node's handlers wait for the comparison of its stored types.
+    #[must_use]
+    pub fn awaits_admission(&self) -> bool {
+        self.containment().holds().awaits_admission()
+    }
+
     pub(super) fn is_paused_after_crashes(&self) -> bool {
         self.containment().holds().own().iter().any(Hold::is_crash_pause)
     }

@@ -44,6 +44,7 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, LocalSet};
 use tokio::time::Instant;
 
+pub use crate::check::admission::IncompatibleTypes;
 use crate::client::LocalTransport;
 use crate::clock;
 use crate::cluster::Cluster;
@@ -61,7 +62,7 @@ pub use forwarding::WireCanary;
 use hooks::{ClusterHooks, MachineHooks, NoHooks};
 use network::Network;
 pub use network::Pace;
-use node::ClusterMachine;
+use node::{ClusterMachine, ProcessExit};
 
 /// The replication factor.
 pub const REPLICAS: u32 = 3;
@@ -129,6 +130,9 @@ pub struct ClusterPlan {
     /// The feature level of the founder's disks, if a restore has filled them.
     #[doc(hidden)]
     pub restored_level: Option<u32>,
+    /// Whether a process compares its stored types at its start, as a real node does. Without that, a test can deploy any
+    /// code.
+    pub admits_types: bool,
 }
 
 /// The continuous backup of a simulated cluster.
@@ -168,6 +172,7 @@ impl ClusterPlan {
             hooks: Arc::new(NoHooks),
             backups: None,
             restored_level: None,
+            admits_types: false,
         }
     }
 }
@@ -250,13 +255,18 @@ impl SimulatedCluster {
             return;
         }
         self.end_task(place);
+        self.0.machines.borrow_mut()[place].refusal = None;
         self.0.boots.set(self.0.boots.get() + 1);
         let world = Rc::clone(&self.0);
         let boot = self.0.boots.get();
         let task = tokio::task::spawn_local(async move {
-            let fatal = node::run(Rc::clone(&world), place, boot).await;
-            tracing::info!(place, %fatal, "process exited");
-            world.plan.hooks.exited(place, &fatal);
+            match node::run(Rc::clone(&world), place, boot).await {
+                ProcessExit::Failed(fatal) => {
+                    tracing::info!(place, %fatal, "process exited");
+                    world.plan.hooks.exited(place, &fatal);
+                }
+                ProcessExit::Refused(refusal) => world.machines.borrow_mut()[place].refusal = Some(refusal),
+            }
             world.machines.borrow_mut()[place].lose_power(&world.network);
         });
         self.0.running.borrow_mut()[place] = Some(task);
@@ -335,6 +345,12 @@ impl SimulatedCluster {
     #[must_use]
     pub fn is_running(&self, place: usize) -> bool {
         self.0.running.borrow()[place].as_ref().is_some_and(|task| !task.is_finished())
+    }
+
+    /// Returns the error with which the last process at `place` has refused to start. See [`ClusterPlan::admits_types`].
+    #[must_use]
+    pub fn refusal(&self, place: usize) -> Option<IncompatibleTypes> {
+        self.0.machines.borrow()[place].refusal.clone()
     }
 
     /// Sets the offset of the system clock at `place`.

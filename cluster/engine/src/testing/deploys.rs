@@ -77,7 +77,8 @@ impl World {
     /// longer declares is retired. To roll back, deploy the earlier code.
     ///
     /// # Panics
-    /// Panics if two bound types have the same name, or if a schedule is refused.
+    /// Panics if two bound types have the same name, or if a schedule is refused. Also panics if a node would not start,
+    /// because the code would misread or destroy stored data; see [`WorldBuilder::accept_loss`].
     pub async fn deploy(&self, builder: WorldBuilder) {
         let release = Release::from(builder);
         self.inner.machine.borrow_mut().stage(release);

@@ -8,14 +8,17 @@ use std::task::Context;
 use std::time::Duration;
 
 use abide_host::{Host, HostSettings};
+use abide_sdk::Registry;
 use abide_storage::{MemLog, MemState};
 use tokio::sync::watch;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
+use super::admission::review_deploy;
 use super::deploys::{Declaration, PlannedDeploy, Release};
 use super::disk::WorldLog;
 use super::shared::Shared;
+use crate::check::admission::{IncompatibleTypes, TypeHistories};
 use crate::clock;
 use crate::driver::inspect::Probe;
 use crate::driver::{Driver, DriverHandle, Fatal};
@@ -50,6 +53,10 @@ pub(super) struct WorldMachine {
     busy_until: Option<Instant>,
     /// The schedules and unique indexes of the current release. Empty once they are all declared.
     pub(super) undeclared: watch::Sender<Vec<Declaration>>,
+    /// A node stores these in its meta group, which a world lacks.
+    histories: TypeHistories,
+    /// The code of the last process, until a process of the staged release has been admitted.
+    replaced: Option<Registry>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,14 +76,30 @@ struct Process {
 impl WorldMachine {
     pub(super) fn new(plan: WorldPlan, shared: Arc<Shared>) -> Self {
         let undeclared = watch::Sender::new(plan.release.declarations());
-        Self { plan, shared, log: MemLog::new(), state: MemState::new(), process: None, busy_until: None, undeclared }
+        Self {
+            plan,
+            shared,
+            log: MemLog::new(),
+            state: MemState::new(),
+            process: None,
+            busy_until: None,
+            undeclared,
+            histories: TypeHistories::new(),
+            replaced: None,
+        }
     }
 
     /// Makes the next process run `release`.
     pub(super) fn stage(&mut self, release: Release) {
         self.shared.trace(|trace| trace.line("DEPLOY      the next process runs other code"));
         self.undeclared.send_replace(release.declarations());
-        self.plan.release = release;
+        let replaced = std::mem::replace(&mut self.plan.release, release);
+        self.replaced.get_or_insert(replaced.registry);
+    }
+
+    /// Returns the error with which a process of `registry` would refuse to start now.
+    pub(super) fn refusal(&self, registry: &Registry) -> Option<IncompatibleTypes> {
+        review_deploy(self.driver(), &self.histories, &self.plan.release.registry, registry).err()
     }
 
     /// Starts a process, and retries if it crashes during startup. Requires a runtime.
@@ -153,6 +176,10 @@ impl WorldMachine {
         let (mut driver, engine) = open_alone(log, &state, settings, &host, (handle, events), registry)?;
         driver.watch(Arc::clone(&self.shared) as Arc<dyn Probe>);
         driver.lead()?;
+        if let Some(replaced) = self.replaced.take() {
+            let reviewed = review_deploy(&driver, &self.histories, &replaced, &self.plan.release.registry);
+            self.histories = reviewed.unwrap_or_else(|refusal| panic!("{refusal}"));
+        }
         self.shared.set_engine(Some(engine));
         self.process = Some(Process { driver, tasks, _host: host });
         Ok(())

@@ -63,9 +63,10 @@ use super::leave::Leave;
 use super::memory::StorageMemory;
 use super::ports::{ListenAddresses, Ports, bind};
 use super::runtimes::Runtimes;
-use super::stop::{ABANDON_TIME, DRAIN_TIME};
+use super::stop::{ABANDON_TIME, DRAIN_TIME, RETIRE_TIME};
 use super::{
-    ExportThread, Exporter, Node, StartError, crash_pause, crashes, peer_admission, second_cluster, subscriptions,
+    ExportThread, Exporter, Node, StartError, crash_pause, crashes, peer_admission, second_cluster, stored_types,
+    subscriptions,
 };
 use crate::open_files::FileBudget;
 
@@ -310,6 +311,7 @@ fn open(
     let log = FormatGuard::new(log, &data, move || level_bound(&known)).with_state(&state);
     let handlers = host_settings(config, partitions);
     crashes::restore_holds(&handlers.containment, config, registry, *node);
+    handlers.containment.holds().await_admission();
     let is_copy = is_copy_id(&identity.cluster_id);
     if is_copy {
         tracing::warn!("this cluster is a copy for tests, so it saves no backups; see `abide status`");
@@ -459,7 +461,6 @@ fn serve(
         runtime.spawn(engine.erasures().clone().audit(stop.clone())),
         runtime.spawn(engine.holds().clone().keep(config.handlers.quarantine_keys_max, stop.clone())),
         runtime.spawn(crash_pause::expire(host.handle().containment().clone(), stop.clone())),
-        runtime.spawn(engine.indexes().clone().declare(stop.clone())),
         runtime.spawn(engine.quota_usage().clone().measure(stop.clone())),
         runtime.spawn(engine.overview().clone().log_stranded(stop.clone())),
         runtime.spawn(engine.overview().clone().watch_waits(stop.clone())),
@@ -469,6 +470,20 @@ fn serve(
     ];
     let too_old = announce(engine.clone(), peers.clone(), config.cluster.join.clone(), node, info);
     runtime.spawn(async move { exit_fatally(&too_old.await.to_string()) });
+    let admitted = match stored_types::admit(&engine, &config.data, runtime, stop.clone()) {
+        Ok(admitted) => admitted,
+        Err(refusal) => {
+            // The program may start another node on this folder, so the threads must have released it.
+            stop.request();
+            let _ = runtime.block_on(async { tokio::time::timeout(RETIRE_TIME, driver.retire()).await });
+            host.stop();
+            driver.stop();
+            let _ = peer_runtime.block_on(async { tokio::time::timeout(ABANDON_TIME, peers.stop()).await });
+            driver_threads.join();
+            return Err(refusal.into());
+        }
+    };
+    tasks.push(runtime.spawn(admitted.before(engine.indexes().clone().declare(stop.clone()))));
     if founded_here {
         runtime.spawn(second_cluster::watch(cluster.clone(), health.clone(), config.data.clone()));
     }
@@ -532,6 +547,7 @@ fn serve(
         close_ingress,
         stop,
         health,
+        admitted,
         addresses,
         certificates,
         shutdown_delay: config.ingress.shutdown_delay,

@@ -23,7 +23,7 @@ use super::Node;
 use super::backups::NodeBackups;
 
 /// Time that a stopping node allows for transferring its leaderships.
-const RETIRE_TIME: Duration = Duration::from_secs(3);
+pub(super) const RETIRE_TIME: Duration = Duration::from_secs(3);
 /// Time that requests in flight have to finish after the wait for steps and callers.
 pub(super) const DRAIN_TIME: Duration = Duration::from_secs(5);
 /// Further time for each of background tasks, handler threads and peers to end before the node abandons them.

@@ -2,8 +2,10 @@
 //! the result.
 //!
 //! Every change has its own type, and all types share one cluster. Each has stored data, waiting flows and delayed
-//! messages. A cell works if every call succeeds and the type's sums equal the amounts that it has acknowledged. In
-//! any other cell, the check before the deploy must fail.
+//! messages. A cell works if every call succeeds and the type's sums equal the amounts that it has acknowledged.
+//!
+//! The deploys ignore the check. If the node refuses the new release, the types that it names keep their old code. No
+//! type may then lose or misread an amount, and the check must fail for each one that is refused or whose work waits.
 
 mod builds;
 mod values;
@@ -54,16 +56,11 @@ impl Change {
     }
 }
 
-fn server(release: Release) -> ServerBuilder {
-    builds::changes().iter().fold(Server::builder(), |server, change| (change.build(release).bind)(server))
-}
-
-fn world(release: Release) -> WorldBuilder {
-    server(release).into_world().seed(1)
-}
-
-fn registry(release: Release) -> Registry {
-    server(release).into_registry()
+enum Fault {
+    /// A call or flow does not end.
+    Waits(String),
+    /// A call fails, or a sum is wrong.
+    Wrong(String),
 }
 
 /// The requests that one type has received in a scenario.
@@ -72,26 +69,35 @@ struct Trial {
     /// The amounts that turns have added to the key `data`, and the release that ran each.
     amounts: Vec<(Release, u32)>,
     flows: Vec<(String, InvocationId)>,
+    /// Whether the node has refused the new code.
+    is_refused: bool,
+    /// Whether a flow or a message waits for other code.
+    has_waiting_work: bool,
     /// The first fault.
-    fault: Option<String>,
+    fault: Option<Fault>,
 }
 
 impl Trial {
+    /// Returns the code that this type has in `release`.
+    fn running(&self, release: Release) -> Release {
+        if self.is_refused { Release::Old } else { release }
+    }
+
     async fn call(
         &self,
         client: &Client,
         release: Release,
         target: [&str; 2],
         argument: Value,
-    ) -> Result<Value, String> {
+    ) -> Result<Value, Fault> {
         let [key, handler] = target;
         let request = client.call_raw(self.change.build(release).name, Some(key), handler, &argument);
-        let answer = timeout(SECOND * 3, request.call()).await.map_err(|_| format!("{key}/{handler} is stuck"))?;
-        answer.map_err(|error| format!("{key}/{handler}: {error}"))
+        let answer = timeout(SECOND * 3, request.call()).await.map_err(|_| Fault::Waits(format!("{key}/{handler}")))?;
+        answer.map_err(|error| Fault::Wrong(format!("{key}/{handler}: {error}")))
     }
 
     /// Writes data, starts a flow on a key with data, and sends a delayed message.
-    async fn work(&mut self, client: &Client, release: Release) -> Result<(), String> {
+    async fn work(&mut self, client: &Client, release: Release) -> Result<(), Fault> {
         let amount = 1 << self.amounts.len();
         self.call(client, release, ["data", "put"], json!(amount)).await?;
         self.amounts.push((release, amount));
@@ -100,7 +106,7 @@ impl Trial {
         let key = format!("flow-{}", self.flows.len());
         self.call(client, release, [&key, "seed"], Value::Null).await?;
         let request = client.call_raw(self.change.build(release).name, Some(&key), "work", &());
-        self.flows.push((key, request.send().await.map_err(|error| error.to_string())?.id));
+        self.flows.push((key, request.send().await.map_err(|error| Fault::Wrong(error.to_string()))?.id));
         self.call(client, release, ["data", "remind"], Value::Null).await.map(drop)
     }
 
@@ -111,28 +117,38 @@ impl Trial {
         release: Release,
         key: &str,
         amounts: &[(Release, u32)],
-    ) -> Result<(), String> {
+    ) -> Result<(), Fault> {
         let sums = self.call(client, release, [key, "sums"], Value::Null).await?;
         let shared: u32 = amounts.iter().map(|(_, amount)| amount).sum();
         let own: u32 = amounts.iter().filter(|(by, _)| *by == release).map(|(_, amount)| amount).sum();
         if sums[0] == shared && (key != "data" || sums[1].is_null() || sums[1] == own) {
             return Ok(());
         }
-        Err(format!("{key} has {sums}, not [{shared},{own}]"))
+        Err(Fault::Wrong(format!("{key} has {sums}, not [{shared},{own}]")))
     }
 
     /// Ends the flows, and checks all keys. The delayed messages must be due.
-    async fn finish(&mut self, client: &Client, release: Release) -> Result<(), String> {
+    async fn finish(&mut self, client: &Client, release: Release) -> Result<(), Fault> {
         for (key, id) in &self.flows {
             let flow = client.invocation(*id);
-            flow.signal("go", &()).await.map_err(|error| error.to_string())?;
-            let ended = timeout(SECOND * 3, flow.attach::<()>()).await.map_err(|_| format!("{key} is stuck"))?;
-            ended.map_err(|error| format!("{key}: {error}"))?;
-            self.check_sums(client, release, key, &[(release, builds::FLOW_SUM)]).await?;
+            flow.signal("go", &()).await.map_err(|error| Fault::Wrong(error.to_string()))?;
+            let sum = match timeout(SECOND * 3, flow.attach::<()>()).await {
+                Ok(Ok(())) => builds::FLOW_SUM,
+                Ok(Err(error)) => return Err(Fault::Wrong(format!("{key}: {error}"))),
+                Err(_) => builds::WAITING_FLOW_SUM,
+            };
+            self.has_waiting_work |= sum != builds::FLOW_SUM;
+            self.check_sums(client, release, key, &[(release, sum)]).await?;
         }
         let messages = vec![(release, builds::MESSAGE); self.flows.len()];
-        self.check_sums(client, release, "delayed", &messages).await?;
-        self.check_sums(client, release, "copies", &messages).await?;
+        for key in ["delayed", "copies"] {
+            // A message that waits for other code keeps its place in the mailbox, so this turn waits too.
+            match self.call(client, release, [key, "put"], json!(0)).await {
+                Ok(_) => self.check_sums(client, release, key, &messages).await?,
+                Err(Fault::Waits(_)) => self.has_waiting_work = true,
+                Err(fault) => return Err(fault),
+            }
+        }
         self.check_sums(client, release, "data", &self.amounts).await
     }
 }
@@ -141,36 +157,73 @@ struct Scenario(Vec<Trial>);
 
 impl Scenario {
     fn new() -> Self {
-        let trial = |change| Trial { change, amounts: Vec::new(), flows: Vec::new(), fault: None };
+        let trial = |change| Trial {
+            change,
+            amounts: Vec::new(),
+            flows: Vec::new(),
+            is_refused: false,
+            has_waiting_work: false,
+            fault: None,
+        };
         Self(builds::changes().into_iter().map(trial).collect())
     }
 
-    async fn each(&mut self, act: impl AsyncFn(&mut Trial) -> Result<(), String>) {
+    fn server(&self, release: Release) -> ServerBuilder {
+        self.0.iter().fold(Server::builder(), |server, trial| (trial.change.build(trial.running(release)).bind)(server))
+    }
+
+    fn world(&self, release: Release) -> WorldBuilder {
+        self.server(release).into_world().seed(1)
+    }
+
+    fn registry(&self, release: Release) -> Registry {
+        self.server(release).into_registry()
+    }
+
+    /// Takes the changes that a refusal names out of the new release.
+    fn withdraw<'a>(&mut self, paths: impl Iterator<Item = &'a str>) {
+        for service in paths.filter_map(|path| path.split('.').next()) {
+            self.0
+                .iter_mut()
+                .filter(|trial| trial.change.is_named_by(service))
+                .for_each(|trial| trial.is_refused = true);
+        }
+    }
+
+    async fn each(&mut self, act: impl AsyncFn(&mut Trial) -> Result<(), Fault>) {
         let trials = self.0.iter_mut().filter(|trial| trial.fault.is_none());
         join_all(trials.map(async |trial| trial.fault = act(trial).await.err())).await;
     }
 
     async fn work(&mut self, client: Client, release: Release) {
-        self.each(async |trial| trial.work(&client, release).await).await;
+        self.each(async |trial| trial.work(&client, trial.running(release)).await).await;
         // The flows reach their signals.
         tokio::time::sleep(SECOND / 2).await;
     }
 
     async fn finish(&mut self, client: Client, release: Release) {
         tokio::time::sleep(DELAY).await;
-        self.each(async |trial| trial.finish(&client, release).await).await;
+        self.each(async |trial| trial.finish(&client, trial.running(release)).await).await;
     }
 
-    /// Returns the cells of one column. `findings` fail the check before its deploy.
-    fn cells(self, findings: &[Finding]) -> Vec<String> {
+    /// Returns the cells of one column. `findings` fail the check before its deploy. Only a rollback may break a type,
+    /// because a node never refuses a build that has run before.
+    fn cells(self, findings: &[Finding], is_rollback: bool) -> Vec<String> {
         let cell = |trial: Trial| {
             let fails_check = findings.iter().any(|finding| trial.change.is_named_by(&finding.service));
-            match trial.fault {
-                None if fails_check => "works, but check fails".to_owned(),
-                None => "works".to_owned(),
-                Some(_) if fails_check => "**breaks; check fails**".to_owned(),
-                Some(fault) => format!("FAULT: {fault}"),
-            }
+            let outcome = match trial.fault {
+                Some(_) if is_rollback && !trial.is_refused => "breaks",
+                Some(Fault::Wrong(fault)) => return format!("FAULT: {fault}"),
+                Some(Fault::Waits(call)) => return format!("FAULT: {call} waits"),
+                None if trial.is_refused && trial.has_waiting_work => {
+                    return "FAULT: the refusal stops work".to_owned();
+                }
+                None if trial.is_refused => "does not start",
+                None if trial.has_waiting_work => "work waits",
+                None if fails_check => return "works, but check fails".to_owned(),
+                None => return "works".to_owned(),
+            };
+            if fails_check { format!("**{outcome}**") } else { format!("FAULT: {outcome}, but the check passes") }
         };
         self.0.into_iter().map(cell).collect()
     }
@@ -178,21 +231,22 @@ impl Scenario {
 
 /// Restarts one node with the new release, and then with the old one if `last` is that.
 fn single_node(last: Release) -> Vec<String> {
-    world(Release::Old).run(async |node: World| {
-        let mut scenario = Scenario::new();
+    let mut scenario = Scenario::new();
+    scenario.world(Release::Old).run(async move |node: World| {
         scenario.work(node.client(), Release::Old).await;
-        let report = node.check(world(Release::New)).await;
+        let report = node.check(scenario.world(Release::New)).await;
         let mut findings = report.findings;
-        node.deploy(world(Release::New)).await;
+        scenario.withdraw(node.refusal(scenario.world(Release::New)).unwrap().paths());
+        node.deploy(scenario.world(Release::New)).await;
         scenario.work(node.client(), Release::New).await;
         if last == Release::Old {
             // `--require-rollback` fails for these. Every type here has `unknown` flows, which would excuse any fault.
             findings.extend(report.rollback.risks.into_iter().filter(|risk| risk.kind == FindingKind::Rollback));
-            node.deploy(world(Release::Old)).await;
+            node.deploy(scenario.world(Release::Old)).await;
             scenario.work(node.client(), Release::Old).await;
         }
         scenario.finish(node.client(), last).await;
-        scenario.cells(&findings)
+        scenario.cells(&findings, last == Release::Old)
     })
 }
 
@@ -200,18 +254,24 @@ fn single_node(last: Release) -> Vec<String> {
 fn rolling_deploy() -> Vec<String> {
     const OLD_BUILD: u64 = 1;
     const NEW_BUILD: u64 = 2;
-    let mut plan = ClusterPlan::new(registry(Release::Old), 1);
+    let mut scenario = Scenario::new();
+    let mut plan = ClusterPlan::new(scenario.registry(Release::Old), 1);
+    plan.admits_types = true;
     plan.build = OLD_BUILD;
     plan.partition_builds = PartitionBuilds::One;
-    Trio::run_planned(plan, async |trio| {
+    Trio::run_planned(plan, async move |trio| {
+        scenario.work(trio.client(0).await, Release::Old).await;
+        let report = trio.check(0, scenario.registry(Release::New)).await;
+        trio.cluster().set_build(1, NEW_BUILD);
+        let refusal = trio.try_deploy(1, scenario.registry(Release::New)).await.unwrap_err();
+        scenario.withdraw(refusal.paths());
+
+        let admitted = scenario.registry(Release::New);
         let restart_as_new = async |node| {
             trio.cluster().set_build(node, NEW_BUILD);
-            trio.deploy(node, registry(Release::New)).await;
+            trio.try_deploy(node, admitted.clone()).await.unwrap();
             trio.advance(SECOND * 2).await;
         };
-        let mut scenario = Scenario::new();
-        scenario.work(trio.client(0).await, Release::Old).await;
-        let report = trio.check(0, registry(Release::New)).await;
         restart_as_new(1).await;
         scenario.work(trio.client(0).await, Release::Old).await;
         restart_as_new(2).await;
@@ -224,12 +284,12 @@ fn rolling_deploy() -> Vec<String> {
         }
         restart_as_new(0).await;
         scenario.finish(trio.client(1).await, Release::New).await;
-        scenario.cells(&report.findings)
+        scenario.cells(&report.findings, false)
     })
 }
 
 #[test]
-fn every_change_in_every_kind_of_deploy_works_or_fails_the_check() {
+fn every_change_without_the_check_keeps_its_data() {
     let columns = [single_node(Release::New), rolling_deploy(), single_node(Release::Old)];
     let mut table = HEADER.to_owned();
     let mut safe_only_for_restart = Vec::new();

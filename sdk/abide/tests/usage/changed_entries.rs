@@ -188,16 +188,18 @@ fn converted() -> WorldBuilder {
 
 async fn fill_and_retype(world: &World, count: u64) {
     world.client().object::<old::Store>("a").fill(count).await.unwrap();
-    world.deploy(World::builder().bind::<retyped::Store>()).await;
+    world.deploy(World::builder().bind::<retyped::Store>().accept_loss("Store")).await;
 }
 
 #[abide::test(bind(old::Store))]
-async fn value_of_an_old_type_is_overwritten_removed_and_migrated(world: World) {
+async fn value_of_an_old_type_stays_until_it_is_migrated(world: World) {
     fill_and_retype(&world, 1_200).await;
     let store = world.client().object::<retyped::Store>("a");
+    assert_fails(store.set_price(("jam".to_owned(), Some(1))).await, "convert it with the collection's `migrate`");
+    assert_fails(store.set_price(("jam".to_owned(), None)).await, "convert it with the collection's `migrate`");
+    assert_eq!(store.migrate_prices().await.unwrap(), None);
     assert_eq!(store.set_price(("tea".to_owned(), Some(250))).await.unwrap(), 3);
     assert_eq!(store.set_price(("cake".to_owned(), None)).await.unwrap(), 2);
-    assert_eq!(store.migrate_prices().await.unwrap(), None);
     assert_eq!(store.migrate_sales(0).await.unwrap(), Some(1_000));
     assert_eq!(store.migrate_sales(1_000).await.unwrap(), None);
 

@@ -64,6 +64,7 @@ mod shared_entries;
 mod silent_steps;
 mod steps;
 mod stops;
+mod stored_types;
 mod timers;
 mod trace_context;
 mod transactions;

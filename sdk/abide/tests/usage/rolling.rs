@@ -4,7 +4,7 @@ use std::future::ready;
 
 use abide::prelude::*;
 use abide::testing::CheckReport;
-use abide::testing::cluster::{ClusterPlan, SimulatedCluster};
+use abide::testing::cluster::{ClusterPlan, IncompatibleTypes, SimulatedCluster};
 use abide::{Client, Registry};
 use abide_node::engine::Engine;
 use tokio::time::{sleep, timeout};
@@ -76,6 +76,21 @@ impl Trio {
         while self.0.known(node).is_none() {
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Like [`Trio::deploy`], for a plan with `admits_types`.
+    pub(crate) async fn try_deploy(&self, node: usize, registry: Registry) -> Result<(), IncompatibleTypes> {
+        self.0.deploy(node, registry);
+        self.admission(node).await
+    }
+
+    /// Waits until the cluster has admitted or refused the stored types of a node's process.
+    pub(crate) async fn admission(&self, node: usize) -> Result<(), IncompatibleTypes> {
+        while self.0.with_engine(node, |engine| ready(engine.holds().awaits_admission())).await != Ok(false) {
+            self.0.refusal(node).map_or(Ok(()), Err)?;
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Moves all leaders to a node and keeps them there.

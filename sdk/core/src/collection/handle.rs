@@ -231,16 +231,6 @@ pub(super) fn decode_key<K: DeserializeOwned>(stored: &[u8]) -> K {
     key::decode_as(stored).unwrap_or_else(|reason| misfit::<K>(&reason))
 }
 
-/// Decodes an entry that was just overwritten or removed. Returns `None` if it does not fit `T`.
-pub(super) fn decode_replaced<T: DeserializeOwned>(json: &[u8]) -> Option<T> {
-    let decoded = nan::from_slice(json).ok();
-    if decoded.is_none() && !polling::is_replaying() {
-        let expected = std::any::type_name::<T>();
-        tracing::warn!(expected, "a handler overwrote or removed an entry that does not fit the type of its map");
-    }
-    decoded
-}
-
 pub(super) fn misfit<T>(error: &dyn std::fmt::Display) -> ! {
     let name = std::any::type_name::<T>();
     let error = crate::redact::without_value(&error.to_string());

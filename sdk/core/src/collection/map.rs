@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 
 use super::defaults::read_entry;
 use super::fit::check_map_entry;
-use super::handle::{CollectionHandle, FieldEntries, decode_replaced};
+use super::handle::{CollectionHandle, FieldEntries, decode};
 use super::inline::PendingEntries;
 use super::key;
 use super::range::MapRange;
@@ -83,15 +83,15 @@ use crate::warned::WarnedSubjects;
 /// MiB of its entries to rows. An entry that exceeds the limits above stays in the field, where handlers can still
 /// read, change and remove it.
 ///
-/// A value that no longer fits `V` can be overwritten and removed. [`Map::migrate`] converts old keys and values.
+/// [`Map::migrate`] converts or removes the entries that no longer fit `K` or `V`.
 ///
 /// A key type that begins to rewrite some keys, for example to lowercase, also needs [`Map::migrate`]. Until then,
 /// lookups can miss those entries. `--check` names them before the deploy.
 ///
 /// # Panics
-/// Reading an entry panics if it does not fit `K` or `V`. A bounded range, and a lookup that finds no entry, also panic
-/// if one of the first or last eight keys does not fit `K`, because the entry may be stored under an old key. So does a
-/// lookup whose entry is stored under an alias of a variant.
+/// Reading, replacing or removing an entry panics if it does not fit `K` or `V`, so the entry stays stored. A bounded
+/// range, and a lookup that finds no entry, also panic if one of the first or last eight keys does not fit `K`, because
+/// the entry may be stored under an old key. So does a lookup whose entry is stored under an alias of a variant.
 pub struct Map<K, V>(StoredOrder<K, V>);
 
 impl<K, V> Map<K, V> {
@@ -145,15 +145,14 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
         self.stored(key).is_some()
     }
 
-    /// Sets the value of `key`, and returns the previous one. A previous value that does not fit `V` is logged, and
-    /// yields `None`.
+    /// Sets the value of `key`, and returns the previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         let key = self.handle.encode_key(&key)?;
         let value = self.handle.encode(&value)?;
         self.replace(key, Some(value))
     }
 
-    /// Removes an entry, and returns its value. A value that does not fit `V` is logged, and yields `None`.
+    /// Removes an entry, and returns its value.
     pub fn remove<Q: Serialize + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -185,7 +184,7 @@ impl<K: Serialize + DeserializeOwned, V: Serialize + DeserializeOwned> Map<K, V>
             return None;
         };
         drop(state);
-        let replaced: V = decode_replaced(&old)?;
+        let replaced: V = decode(&old);
         // A handwritten `Serialize` may consume its value, which the caller is about to receive.
         let encode = || {
             let copy = if TypeProof::of::<V>().is_plain { None } else { Some(nan::from_slice::<V>(&old).ok()?) };
@@ -302,7 +301,7 @@ impl<'de, K: Serialize + DeserializeOwned, V: DeserializeOwned> Deserialize<'de>
             FieldEntries::Plain(map) => {
                 serde_json::Deserializer::from_str(map).deserialize_map(PlainMap::<K, V>(map, PhantomData))
             }
-            // These values may be overwritten or migrated like those in rows, so they need not fit.
+            // These values may be migrated like those in rows, so they need not fit.
             FieldEntries::Rest(map) => {
                 serde_json::Deserializer::from_str(map).deserialize_map(PlainMap::<K, IgnoredAny>(map, PhantomData))
             }

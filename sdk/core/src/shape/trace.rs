@@ -52,6 +52,16 @@ pub(super) fn member_shape(reader: Reader, name: &'static str) -> Shape {
     Tracer::new(reader, AcceptedCode::Any, 0).child(Turnoff::Named(name))
 }
 
+/// Returns the shape of the type, or of its `member`. A build that aborts gives no samples to handwritten code.
+pub(super) fn recoverable_shape(reader: Reader, member: Option<&'static str>) -> Shape {
+    let accepted = if crate::panics::can_be_caught() { AcceptedCode::Any } else { AcceptedCode::Derived("") };
+    let mut tracer = Tracer::new(reader, accepted, 0);
+    match member {
+        Some(name) => tracer.child(Turnoff::Named(name)),
+        None => tracer.shape(),
+    }
+}
+
 /// Returns a shape in which every type with handwritten code is opaque. Such code receives no samples.
 pub(crate) fn derived_shape<T: DeserializeOwned>() -> Shape {
     Tracer::new(read::<T>, AcceptedCode::Derived(""), 0).shape()

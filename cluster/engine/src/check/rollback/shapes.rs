@@ -2,26 +2,31 @@
 
 use abide_sdk::host::outline::{Member, Shape};
 
+/// The reason of a difference at a member that the writer lacks.
+pub(in crate::check) const REQUIRED_MEMBER: &str = "it requires this member, which is not written";
+
 /// The consequence for a written value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(in crate::check) enum Effect {
     Unreadable,
     Dropped,
     /// The value is kept, but the reader has another member that may stand for it.
     Superseded,
+    /// The value is kept, and the reader has no other member for it.
+    Hidden,
     Unknown,
 }
 
 #[derive(Debug)]
-pub(super) struct Difference {
-    pub(super) path: String,
-    pub(super) effect: Effect,
-    pub(super) reason: String,
+pub(in crate::check) struct Difference {
+    pub(in crate::check) path: String,
+    pub(in crate::check) effect: Effect,
+    pub(in crate::check) reason: String,
 }
 
 /// The use of the compared types.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Root {
+pub(in crate::check) enum Root {
     State,
     Argument,
 }
@@ -37,7 +42,7 @@ enum Position {
     Movable,
 }
 
-pub(super) fn differences(root: Root, path: &str, writer: &Shape, reader: &Shape) -> Vec<Difference> {
+pub(in crate::check) fn differences(root: Root, path: &str, writer: &Shape, reader: &Shape) -> Vec<Difference> {
     let mut found = Differences(Vec::new());
     let position = if root == Root::State { Position::Object } else { Position::Movable };
     found.compare(path, position, writer, reader);
@@ -117,16 +122,17 @@ impl Differences {
                 None if position == Position::Movable => {
                     self.add(&path, Effect::Dropped, "it does not know this member".to_owned());
                 }
-                None => {
-                    if let Some(added) = added {
+                None => match added {
+                    Some(added) => {
                         self.add(&path, Effect::Superseded, format!("it lacks this name and adds `{}`", name(added)));
                     }
-                }
+                    None => self.add(&path, Effect::Hidden, "it lacks this name".to_owned()),
+                },
             }
         }
         for member in read.iter().filter(|member| member.is_required && position != Position::Object) {
             if !written.iter().any(|other| accepts(member, other)) {
-                let reason = "it requires this member, which is not written".to_owned();
+                let reason = REQUIRED_MEMBER.to_owned();
                 self.add(&join(path, name(member)), Effect::Unreadable, reason);
             }
         }

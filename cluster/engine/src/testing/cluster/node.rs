@@ -16,7 +16,7 @@ use abide_partition::ELECTION_TICKS;
 use abide_sdk::Registry;
 use abide_storage::{MemLog, MemState};
 use futures_util::future::{Either, select, select_all};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::task::LocalSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -25,6 +25,7 @@ use super::network::{Network, NetworkSender};
 use super::process::{ProcessTasks, follow};
 use super::{CLUSTER_ID, ClusterPlan, FaultProbe, Inner, PartitionBuilds, REPLICAS};
 use crate::archive::Archive;
+use crate::check::admission::{Admission, IncompatibleTypes};
 use crate::clock::{self, NodeClocks};
 use crate::cluster::wire::{Join, NodeAddress, PeerRequest, PeerResponse, Request};
 use crate::cluster::{Cluster, FrameSender, LogBackupSettings, PeerRequester};
@@ -67,6 +68,12 @@ pub(super) struct ClusterMachine {
     /// The fingerprint of that code.
     pub(super) build: u64,
     pub(super) process: Option<NodeProcess>,
+    pub(super) refusal: Option<IncompatibleTypes>,
+}
+
+pub(super) enum ProcessExit {
+    Failed(Fatal),
+    Refused(IncompatibleTypes),
 }
 
 #[derive(Clone)]
@@ -93,6 +100,7 @@ impl ClusterMachine {
             registry: plan.registry.clone(),
             build: plan.build,
             process: None,
+            refusal: None,
         }
     }
 
@@ -120,13 +128,24 @@ impl ClusterMachine {
 }
 
 /// Runs a process at `place`, after founding or joining the cluster if necessary. Returns the error that ended it.
-pub(super) async fn run(world: Rc<Inner>, place: usize, boot: u64) -> Fatal {
+pub(super) async fn run(world: Rc<Inner>, place: usize, boot: u64) -> ProcessExit {
     let ahead_ms = world.machines.borrow()[place].ahead_ms;
     let clocks = NodeClocks::new(ahead_ms);
-    follow(Arc::clone(&clocks), start_and_run(world, place, boot, clocks)).await
+    let (refuse, refused) = oneshot::channel();
+    tokio::select! {
+        biased;
+        Ok(refusal) = refused => ProcessExit::Refused(refusal),
+        fatal = follow(Arc::clone(&clocks), start_and_run(world, place, boot, clocks, refuse)) => ProcessExit::Failed(fatal),
+    }
 }
 
-async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<NodeClocks>) -> Fatal {
+async fn start_and_run(
+    world: Rc<Inner>,
+    place: usize,
+    boot: u64,
+    clocks: Arc<NodeClocks>,
+    refuse: oneshot::Sender<IncompatibleTypes>,
+) -> Fatal {
     let ClusterPlan { partitions, retention, seed, .. } = &world.plan;
     let registry = &world.machines.borrow()[place].registry.clone();
     let build = world.machines.borrow()[place].build;
@@ -160,6 +179,9 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
         let _entered = handlers.enter();
         Host::start_in_place(registry, &handle, host_settings).expect("the settings are in range")
     };
+    if world.plan.admits_types {
+        host.handle().containment().holds().await_admission();
+    }
     let cluster = Cluster::new(node);
     cluster.set_own_address(&info.address, boot);
     if let Some(backups) = &world.plan.backups {
@@ -240,6 +262,15 @@ async fn start_and_run(world: Rc<Inner>, place: usize, boot: u64, clocks: Arc<No
     tasks.spawn(announce(engine.clone(), node, info, seeds, *partitions, world.plan.partition_builds));
     tasks.spawn(controller::run(engine.clone(), peers, Stop::default()));
     tasks.spawn(engine.indexes().clone().declare(Stop::default()));
+    if world.plan.admits_types {
+        let admission = Admission::new(&engine);
+        tasks.spawn(async move {
+            match admission.decide().await {
+                Ok(()) => admission.record().await,
+                Err(refusal) => drop(refuse.send(refusal)),
+            }
+        });
+    }
     if let Some(backups) = &world.plan.backups {
         let store = (backups.connect)(place);
         let archive = Archive::simulate(

@@ -6,13 +6,17 @@ use abide::prelude::*;
 use abide::service::Fields;
 use abide::{Limit, Log, Map};
 
-use super::values::{Amount, AnyPayment, InList, Item, Noted, NotedItem, Payment, RenamedItem, StrictItem, Sum};
+use super::values::{
+    Amount, AnyPayment, ForgetfulItem, InList, Item, Noted, NotedItem, Payment, RenamedItem, StrictItem, Sum,
+};
 use super::{Build, Change, DELAY};
 
 /// The amount of each message.
 pub(super) const MESSAGE: u32 = 10;
 /// The sum of a flow's key at its end.
 pub(super) const FLOW_SUM: u32 = 7;
+/// The sum that a flow has saved before its first step.
+pub(super) const WAITING_FLOW_SUM: u32 = 3;
 
 /// Generates one release of a type. The parts after its fields replace the defaults in the second rule.
 macro_rules! build {
@@ -166,6 +170,7 @@ changes! {
     "remove a member of the elements of a list": ("N3" () { total: InList<Noted> }) => ("N3" () { total: InList<Item> })
     "add a member without a default": ("N4" () { total: Vec<Item> }) => ("N4" () { total: Vec<StrictItem> })
     "rename a nested member with `alias`": ("N5" () { total: Item }) => ("N5" () { total: RenamedItem })
+    "rename a nested member without `alias`": ("N8" () { total: Item }) => ("N8" () { total: ForgetfulItem })
     "add a variant, and use it in a flow": ("N6" () { total: Vec<Payment> }) => ("N6" () { total: Vec<AnyPayment> })
     "remove a variant": ("N7" () { total: Vec<AnyPayment> }) => ("N7" () { total: Vec<Payment> })
 
@@ -175,6 +180,8 @@ changes! {
     "change the value type of a `Map`": ("C4" () { total: Map<u32, u32> }) => ("C4" () { total: Map<u32, String> })
     "add an `Option` to the values of a `Map`":
         ("C5" () { total: Map<u32, Item> }) => ("C5" () { total: Map<u32, NotedItem> })
+    "rename a member of the values of a `Map` without `alias`":
+        ("C6" () { total: Map<u32, Item> }) => ("C6" () { total: Map<u32, ForgetfulItem> })
 
     "rename a type with `was`": ("T1" () { total: u32 }) => ("T1b" (was = "T1") { total: u32 })
     "rename a type without `was`": ("T2" () { total: u32 }) => ("T2b" () { total: u32 })

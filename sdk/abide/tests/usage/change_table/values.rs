@@ -61,6 +61,7 @@ amounts! {
     NotedItem: |count| Self { count, note: None }, |value| value.count;
     StrictItem: |count| Self { count, weight: 1 }, |value| value.count;
     RenamedItem: |quantity| Self { quantity }, |value| value.quantity;
+    ForgetfulItem: |quantity| Self { quantity }, |value| value.quantity;
     Payment: |amount| Self::Cash(amount), |value| { let Payment::Cash(amount) = value; *amount };
     AnyPayment: |amount| Self::Card(amount), |value| {
         let (AnyPayment::Cash(amount) | AnyPayment::Card(amount)) = value;
@@ -88,6 +89,12 @@ pub(super) struct StrictItem {
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct RenamedItem {
     #[serde(alias = "count")]
+    quantity: u32,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ForgetfulItem {
     quantity: u32,
 }
 

@@ -41,7 +41,7 @@ async fn problem(node: &Running, kind: &str) -> Option<Value> {
     now["problems"].as_array().unwrap().iter().find(|problem| problem["kind"] == kind).cloned()
 }
 
-fn config(data: &Path) -> Config {
+pub(crate) fn config(data: &Path) -> Config {
     let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let mut config = Config { data: data.to_owned(), partitions: 2, ..Config::default() };
     config.ingress.addr = any_port;

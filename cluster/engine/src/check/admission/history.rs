@@ -1,0 +1,163 @@
+//! The accepted forms of one type, and their conflicts with a new form.
+//!
+//! An object keeps its form until its next write, so a new build must read every form, not only the latest.
+
+use std::collections::BTreeSet;
+
+use abide_model::table::TypeHistoryRow;
+use abide_sdk::host::outline::Shape;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::form::StoredForm;
+use crate::check::rollback::shapes::{Difference, Effect, Root, differences};
+
+/// Maximum number of forms per type. The one that has not started for the longest time is forgotten first.
+const FORMS_MAX: usize = 64;
+/// The characters that begin a further step of a path such as `lines[].kind::Gift`.
+pub(super) const PATH_SEPARATORS: [char; 3] = ['.', '[', ':'];
+
+/// The meta group keeps this as JSON, so it must stay readable.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TypeHistory {
+    /// The form that has started last comes first.
+    forms: Vec<AcceptedForm>,
+    /// The handlers of that build. They help to recognize the type under another name.
+    handlers: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct AcceptedForm {
+    form: StoredForm,
+    /// The paths of the members that a later build has stopped to use. A new member is not their new name.
+    retired: BTreeSet<String>,
+    /// The paths of the conflicts that a later build has accepted, or that affected no object.
+    settled: BTreeSet<String>,
+}
+
+/// A part of a recorded form that a new form does not read or keep.
+#[derive(Clone, Debug)]
+pub(super) struct Conflict {
+    pub(super) path: String,
+    pub(super) effect: Effect,
+    pub(super) reason: String,
+    /// The position of the form in its history.
+    pub(super) age: usize,
+    /// Whether the path leads into the entries of a `Map` or `Log`.
+    pub(super) is_in_entries: bool,
+    /// Whether the types prove it. Otherwise a conversion or an opaque type may read the data.
+    pub(super) is_certain: bool,
+}
+
+impl TypeHistory {
+    /// Returns `None` for the JSON of a later release.
+    pub(super) fn decode(json: &[u8]) -> Option<Self> {
+        serde_json::from_slice(json).ok()
+    }
+
+    /// Omits the oldest forms that do not fit in a row.
+    pub(super) fn encode(mut self) -> Bytes {
+        loop {
+            let json = serde_json::to_vec(&self).expect("a history is JSON");
+            if json.len() <= TypeHistoryRow::JSON_BYTES_MAX || self.forms.pop().is_none() {
+                return json.into();
+            }
+        }
+    }
+
+    pub(super) fn contains(&self, form: &StoredForm) -> bool {
+        self.forms.iter().any(|accepted| accepted.form == *form)
+    }
+
+    /// Returns whether a type of another name has at least half of this one's fields and handlers.
+    pub(super) fn resembles(&self, form: &StoredForm, handlers: &BTreeSet<String>) -> bool {
+        let fields = self.forms.first().map_or(&[][..], |latest| &latest.form.fields);
+        let same_fields = fields.iter().filter(|field| field.names.iter().any(|name| form.field(name).is_some()));
+        let same_names = same_fields.count() + self.handlers.intersection(handlers).count();
+        2 * same_names >= fields.len() + self.handlers.len()
+    }
+
+    /// Returns the conflicts that no earlier build has settled, those of the latest form first.
+    pub(super) fn conflicts(&self, new: &StoredForm) -> Vec<Conflict> {
+        let mut conflicts = Vec::new();
+        // A member that left a later form has left the earlier ones too.
+        let mut retired = BTreeSet::new();
+        for (age, accepted) in self.forms.iter().enumerate() {
+            let old = &accepted.form;
+            retired.extend(accepted.retired.iter().cloned().chain(retired_members(old, new)));
+            for Difference { path, effect, reason } in changes(old, new) {
+                let is_retired = effect == Effect::Superseded && retired.contains(&path);
+                let is_removed = new.removed.contains(field_of(&path));
+                if effect == Effect::Hidden || is_retired || is_removed || accepted.settled.contains(&path) {
+                    continue;
+                }
+                let field = old.field(field_of(&path)).filter(|_| path.contains('['));
+                let is_in_entries =
+                    field.is_some_and(|field| matches!(field.shape, Shape::DurableMap(..) | Shape::DurableLog(_)));
+                // `migrate` receives no entries.
+                let may_be_converted = new.is_opaque || (new.has_migrate && !is_in_entries);
+                let is_certain = effect != Effect::Unknown && !may_be_converted;
+                conflicts.push(Conflict { path, effect, reason, age, is_in_entries, is_certain });
+            }
+        }
+        conflicts
+    }
+
+    /// Keeps `conflict` from stopping later builds.
+    pub(super) fn settle(&mut self, conflict: &Conflict) {
+        self.forms[conflict.age].settled.insert(conflict.path.clone());
+    }
+
+    /// Makes `form` the latest one. Objects can have all its parts again.
+    pub(super) fn push(&mut self, form: &StoredForm, handlers: &BTreeSet<String>) {
+        self.forms.retain(|accepted| accepted.form != *form);
+        for accepted in &mut self.forms {
+            // `migrate` may still read the members that its struct lacks.
+            let retired = if form.has_migrate { BTreeSet::new() } else { retired_members(&accepted.form, form) };
+            accepted.retired.extend(retired.into_iter().chain(form.removed.iter().cloned()));
+        }
+        self.forms.insert(0, AcceptedForm { form: form.clone(), retired: BTreeSet::new(), settled: BTreeSet::new() });
+        self.forms.truncate(FORMS_MAX);
+        self.handlers.clone_from(handlers);
+    }
+}
+
+/// Returns the name of the field in which `path` starts.
+pub(super) fn field_of(path: &str) -> &str {
+    path.split(PATH_SEPARATORS).next().unwrap_or(path)
+}
+
+/// Returns the last name in `path`.
+pub(super) fn member_of(path: &str) -> &str {
+    path.rsplit(['.', ':']).next().unwrap_or(path)
+}
+
+/// Returns the differences that a change of the code has caused.
+fn changes(old: &StoredForm, new: &StoredForm) -> Vec<Difference> {
+    let (written, read) = (old.written_shape(), new.read_shape());
+    // An opaque type differs even from itself.
+    let opaque_paths = |shape: &Shape| -> BTreeSet<String> {
+        differences(Root::State, "", shape, shape).into_iter().map(|found| found.path).collect()
+    };
+    let stays_opaque = &opaque_paths(&written) & &opaque_paths(&read);
+    let mut found = differences(Root::State, "", &written, &read);
+    found.retain(|found| found.effect != Effect::Unknown || !stays_opaque.contains(&found.path));
+
+    for name in new.unwritten.difference(&old.unwritten).filter(|name| old.field(name).is_some()) {
+        let reason = "it does not write this field".to_owned();
+        found.push(Difference { path: name.clone(), effect: Effect::Unknown, reason });
+    }
+    found
+}
+
+/// Returns the paths of the members that `new` lacks without a replacement. A field counts under all its names.
+fn retired_members(old: &StoredForm, new: &StoredForm) -> BTreeSet<String> {
+    let mut retired = BTreeSet::new();
+    for found in differences(Root::State, "", &old.written_shape(), &new.read_shape()) {
+        if found.effect == Effect::Hidden {
+            retired.extend(old.field(&found.path).into_iter().flat_map(|field| field.names.clone()));
+            retired.insert(found.path);
+        }
+    }
+    retired
+}
