@@ -41,7 +41,7 @@ impl ClientRights {
 
     /// Covers `allows_private` too, so that a batch or transaction lends that right to no request of another client.
     pub(crate) fn identity_hash(&self) -> Option<u64> {
-        let caller = self.caller.as_deref().map(|caller| (&caller.name, &caller.claims));
+        let caller = self.caller.as_deref().map(|caller| (&caller.name, caller.role.as_str(), &caller.claims));
         let is_plain = caller.is_none() && !self.allows_private;
         (!is_plain).then(|| BuildHasherDefault::<DefaultHasher>::default().hash_one((caller, self.allows_private)))
     }
@@ -65,7 +65,8 @@ impl LocalTransport {
         }
 
         let Some(caller) = &self.rights.caller else { return Ok(()) };
-        permission::check_request(caller, self.engine.registry(), service, handler, input)
+        permission::check_role(caller)
+            .and_then(|()| permission::check_request(caller, self.engine.registry(), service, handler, input))
             .map_err(|refusal| TransportError::Rejected { code: 403, message: refusal.0 })
     }
 
@@ -97,6 +98,7 @@ impl LocalTransport {
     /// Ids are not secret, so the invocation of a private handler counts as unknown.
     pub(super) async fn checked_target(&self, id: InvocationId) -> Result<Option<(Target, Requester)>, EngineError> {
         let Some(caller) = &self.rights.caller else { return Ok(None) };
+        permission::check_role(caller).map_err(not_permitted)?;
         let target = self.engine.inspection().target(id).await?.ok_or(EngineError::NotFound(id))?;
         self.check_addressed(caller, id, &target.service, &target.handler)?;
         // The result of a transaction contains those of all its parts.
@@ -131,6 +133,7 @@ impl LocalTransport {
     /// The id of a native awakeable contains a secret, which grants access. The ids of a deployment can be guessed.
     pub(super) async fn checked_awakeable(&self, id: InvocationId) -> Result<Option<(Target, Requester)>, EngineError> {
         let Some(caller) = &self.rights.caller else { return Ok(None) };
+        permission::check_role(caller).map_err(not_permitted)?;
         let target = self.engine.inspection().target(id).await?.ok_or(EngineError::NotFound(id))?;
         let registry = self.engine.registry();
         if registry.get(&target.service).is_some_and(|code| code.remote().is_some()) {

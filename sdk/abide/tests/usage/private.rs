@@ -241,6 +241,7 @@ async fn request_of_a_caller_by_id_obeys_private_and_require(world: World) {
 
     let refund = trusted.workflow::<Refund>("a").run().send().await.unwrap().id;
     assert_eq!(statuses_by_id(&ada, refund).await, [403; 5]);
+    assert_eq!(statuses_by_id(&world.client_as("cy", &["read", "billing"]), refund).await, [403; 5]);
     assert_eq!(statuses_by_id(&ada.allow_private(), refund).await, [403; 5]);
     assert_eq!(trusted.invocation(refund).output::<u32>().await, Ok(None));
     assert_eq!(statuses_by_id(&world.client_as("cy", &["billing"]), refund).await, [200; 5]);

@@ -139,7 +139,7 @@ impl Desk {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }
-        client.call_raw("Ticket", Some("1"), "assign", &"ada").await.unwrap();
+        client.allow_private().call_raw("Ticket", Some("1"), "assign", &"ada").await.unwrap();
         let ticket = client.object::<Ticket>("1");
         ticket.note().idempotency_key("first").await.unwrap();
         let running = ticket.wait().send().await.unwrap().id;
@@ -274,7 +274,7 @@ async fn open_responses_end_when_their_caller_loses_access() {
     }
     assert_eq!(streams.len(), 4);
 
-    desk.client.call_raw("Ticket", Some("1"), "assign", &"bob").await.unwrap();
+    desk.client.allow_private().call_raw("Ticket", Some("1"), "assign", &"bob").await.unwrap();
     desk.client.object::<Ticket>("1").note().await.unwrap();
     for mut stream in streams {
         let rest = read_until_secret(&mut stream).await;
