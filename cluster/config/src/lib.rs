@@ -237,6 +237,7 @@ pub enum Tls {
 pub enum StartupRestore {
     Never,
     IfEmpty,
+    StartEmpty,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -264,8 +265,8 @@ pub struct Snapshot {
     /// Destination of snapshots: `s3://bucket/prefix?region=...&endpoint=...`, `gs://bucket/prefix`,
     /// `az://container/prefix?account=...` or a folder. Use the same value on all nodes. Empty turns snapshots off.
     pub to: String,
-    /// With `if-empty`, a single node with an empty data folder restores its newest backup before it serves. With
-    /// `never`, it starts empty and reports the backups.
+    /// What a node with an empty data folder does if it finds backups and no cluster to join. With `never`, it exits.
+    /// With `if-empty`, a single node restores the newest backup. With `start-empty`, it founds an empty cluster.
     pub restore: StartupRestore,
     /// Maximum time that a stopping single node takes to save its last snapshots. 0 saves none.
     #[serde(with = "units::duration")]
@@ -280,7 +281,8 @@ pub struct Snapshot {
     /// a location without unencrypted snapshots. Empty or `plain` turns encryption off.
     pub key: PathBuf,
     /// Time for which every moment can be restored, such as `7d`. Nodes then upload their logs every 2 s, which needs
-    /// `snapshot.key`. 0 saves only snapshots. The cluster setting `snapshot_window` overrides it.
+    /// `snapshot.key`. The cluster keeps the last window, so 0 changes nothing. The cluster setting `snapshot_window`
+    /// overrides it, and can turn it off.
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
     pub window: Duration,
@@ -821,7 +823,7 @@ impl Config {
             "must list peer addresses, for example \"10.0.0.1:5122\"",
         );
         check(
-            self.snapshot.restore == StartupRestore::Never
+            self.snapshot.restore != StartupRestore::IfEmpty
                 || (!self.snapshot.to.is_empty() && self.cluster.join.is_empty()),
             "snapshot.restore",
             "needs `snapshot.to`, and a single node without `cluster.join`",

@@ -71,6 +71,11 @@ pub enum RestoreError {
     TooManyErasures,
     #[error("cluster {cluster} is not restored automatically, because {reason}; use `abide cluster restore`")]
     NeedsOperator { cluster: String, reason: &'static str },
+    #[error(
+        "{place} has the backups of {clusters}. If a disk was lost, run `abide cluster restore`, or let a single node \
+         restore itself with `snapshot.restore = \"if-empty\"`"
+    )]
+    HasBackups { place: String, clusters: String },
     #[error("{reason}")]
     WhichCluster { reason: String },
     #[error("the snapshots need feature level {found}, but this program has {known}; use the newer version")]
@@ -132,7 +137,7 @@ impl RestoreError {
             Self::InvalidLeftOut { .. } => "RS008",
             Self::InvalidPartitionCount { .. } | Self::SplitConflict { .. } => "RS009",
             Self::InconsistentSplit { .. } => "RS010",
-            Self::NeedsOperator { .. } => "RS011",
+            Self::NeedsOperator { .. } | Self::HasBackups { .. } => "RS011",
             Self::Hole { .. } => "RS012",
             Self::Diverged { .. } => "RS013",
             Self::ErasureRecord(_)

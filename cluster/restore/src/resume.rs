@@ -16,7 +16,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::time::sleep;
 
 use crate::candidates::Candidates;
-use crate::repository::{describe_some, unreplaced};
+use crate::repository::{SavedCluster, describe_some, unreplaced};
 use crate::{ReplayOptions, Report, RestoreError, RestoreOptions, Restored, error, folder, meta};
 
 /// Longest time between two heartbeats.
@@ -55,16 +55,21 @@ pub fn resume<'a>(
     })
 }
 
-async fn current_cluster(store: Arc<dyn ObjectStore>) -> Result<Option<Repository>, RestoreError> {
+/// Returns the clusters that have backups, and that no restored cluster has replaced.
+pub(crate) async fn current_clusters(store: &Arc<dyn ObjectStore>) -> Result<Vec<SavedCluster>, RestoreError> {
     let mut ids = Vec::new();
     // An unreadable cluster is an error, because the node would otherwise start empty beside it.
-    for (id, _) in Repository::clusters(&*store).await?.into_iter().filter(|(id, _)| !is_copy_id(id)) {
-        let repository = Repository::open(Arc::clone(&store), &id).await?;
+    for (id, _) in Repository::clusters(&**store).await?.into_iter().filter(|(id, _)| !is_copy_id(id)) {
+        let repository = Repository::open(Arc::clone(store), &id).await?;
         if !newest_snapshots(&repository).await?.is_empty() || repository.timeline().await?.is_some() {
             ids.push(id);
         }
     }
-    match unreplaced(&store, &ids).await?.as_slice() {
+    unreplaced(store, &ids).await
+}
+
+async fn current_cluster(store: Arc<dyn ObjectStore>) -> Result<Option<Repository>, RestoreError> {
+    match current_clusters(&store).await?.as_slice() {
         [] => Ok(None),
         [only] => Ok(Some(Repository::open(store, &only.id).await?)),
         several => {

@@ -184,6 +184,17 @@ pub enum StartError {
         /// The description of the error.
         reason: String,
     },
+    /// The data folder is empty, and the store has backups or cannot be searched for them. No cluster was founded.
+    #[error(
+        "the data folder is empty, and a new cluster could hide lost data: {reason} ({code}). To found an empty cluster \
+         anyway, start once with `--snapshot.restore start-empty`"
+    )]
+    BesideBackups {
+        /// The stable code of the error.
+        code: &'static str,
+        /// The description of the error.
+        reason: String,
+    },
     /// The driver ended before it was ready.
     #[error("the driver ended during startup; see the log for the reason")]
     DriverGone,
@@ -198,6 +209,7 @@ pub fn start_failure_message(error: &StartError) -> String {
         StartError::Transport(_) => "ops/manual/src/reference/errors.md#peers",
         StartError::Join(_) => "ops/manual/src/operate/clusters.md#add-a-node",
         StartError::Restore { .. } => "ops/manual/src/operate/backups.md#restore-at-startup",
+        StartError::BesideBackups { .. } => "ops/manual/src/operate/backups.md#a-lost-disk",
         StartError::Access(_) => "ops/manual/src/operate/access.md",
         StartError::StoredTypes(_) => {
             return format!(

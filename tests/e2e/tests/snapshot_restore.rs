@@ -285,6 +285,9 @@ async fn snapshot_under_load_is_consistent_after_bucket_outage() {
     let place = s3.location("vault");
     let program = vault(&place);
     s3.set_fault(Some(Fault::Refused));
+    let ended = program.run();
+    assert!(ended.code == Some(1) && ended.stderr.contains("start-empty"), "the bucket may have backups: {ended:?}");
+    let program = program.env("ABIDE_SNAPSHOT__RESTORE", "start-empty");
     let process = program.start();
     open_accounts(&process.ingress).await;
     let load = Load::start(&process.ingress);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use abide_model::codec;
 use abide_model::id::{NodeId, PartitionId};
 use abide_model::table::{NodeRow, Nodes};
-use abide_restore::{ReplayOptions, RestoreOptions, restore, resume};
-use abide_snapshot::{Repository, Timeline};
+use abide_restore::{ReplayOptions, RestoreOptions, check_founding, restore, resume};
+use abide_snapshot::{FolderStore, Repository, Timeline};
 use abide_storage::{DataDir, PendingDataDir};
 
 use super::{P0, P1, options, repository, row, save, save_for};
@@ -98,4 +98,22 @@ async fn cluster_without_its_descriptor_is_restored() {
     save_cut(&repository, 1, 1).await;
     repository.store().delete("old/cluster").await.unwrap();
     assert_eq!(start(&repository).await, Ok(Some("old".into())));
+}
+
+#[tokio::test]
+async fn founding_at_above_or_inside_backups_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = async |path: &str| Arc::new(FolderStore::open(&folder.path().join(path)).await.unwrap());
+    let found = async |path: &str| check_founding(open(path).await).await.map_err(|error| error.to_string());
+    let old = Repository::open_or_create(open("backups").await, "cl_old", 2).await.unwrap();
+    assert_eq!(found("backups").await, Ok(()), "a cluster without snapshots has nothing to restore");
+
+    save_cut(&old, 1, 1).await;
+    let remedies =
+        [("backups", "abide cluster restore"), ("", "subfolder `backups`"), ("backups/cl_old", "parent folder")];
+    for (path, remedy) in remedies {
+        let refusal = found(path).await.unwrap_err();
+        assert!(refusal.contains(remedy), "{refusal}");
+    }
+    assert_eq!(found("other").await, Ok(()));
 }

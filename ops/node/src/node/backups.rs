@@ -1,6 +1,7 @@
 //! The backups of a node at its start and its stop.
 //!
-//! A node restores an empty folder. It saves a cut after a restore, and when a single node stops.
+//! A node with an empty folder restores its backups, or exits beside them. It saves a cut after a restore, and when a
+//! single node stops.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,7 +16,7 @@ use abide_engine::{clock, random};
 use abide_model::backoff::Backoff;
 use abide_model::id::Millis;
 use abide_model::table::NodeState;
-use abide_restore::{HEARTBEAT_INTERVAL_MAX, ReplayOptions, RestoreError, abandoned_clusters, resume};
+use abide_restore::{HEARTBEAT_INTERVAL_MAX, ReplayOptions, RestoreError, abandoned_clusters, check_founding, resume};
 use abide_snapshot::{Heartbeat, Location, SnapshotError, Timeline};
 use abide_storage::DataDir;
 use tokio::runtime::Handle;
@@ -33,11 +34,25 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Time that a stopping node takes to remove its heartbeat. If that fails, its successor waits longer.
 const HEARTBEAT_END_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Restores the empty data folder if `snapshot.restore` requests it and the store has backups.
-pub(super) fn restore_if_wanted(config: &Config, disk: &str, runtime: &Handle) -> Result<(), StartError> {
-    let is_wanted = config.snapshot.restore == StartupRestore::IfEmpty;
+/// Prepares the founding of a cluster in an empty data folder, as `snapshot.restore` requests. Fails if the node would
+/// start empty beside backups.
+pub(super) fn prepare_founding(config: &Config, disk: &str, runtime: &Handle) -> Result<(), StartError> {
+    let mode = config.snapshot.restore;
     // The cluster is unknown, and opening the store does not need it.
-    let Some(location) = SnapshotLocation::of(&config.snapshot, "", 0).filter(|_| is_wanted) else { return Ok(()) };
+    let Some(location) = SnapshotLocation::of(&config.snapshot, "", 0) else { return Ok(()) };
+    if mode == StartupRestore::StartEmpty
+        || (mode == StartupRestore::IfEmpty && restore(config, &location, disk, runtime)?)
+    {
+        return Ok(());
+    }
+    let checked = runtime.block_on(async { check_founding(location.store().await?).await });
+    checked.map_err(|error| StartError::BesideBackups { code: error.code(), reason: error.to_string() })?;
+    tracing::info!("the snapshot store has no backup; founding an empty cluster");
+    Ok(())
+}
+
+/// Returns whether the store had a backup to restore.
+fn restore(config: &Config, location: &SnapshotLocation, disk: &str, runtime: &Handle) -> Result<bool, StartError> {
     // An unmounted volume must not pass for a location without backups.
     if let Ok(Location::Folder(folder)) = config.snapshot.to.parse()
         && matches!(folder.try_exists(), Ok(false))
@@ -52,22 +67,18 @@ pub(super) fn restore_if_wanted(config: &Config, disk: &str, runtime: &Handle) -
         ..ReplayOptions::default()
     };
     let restored = runtime.block_on(async { resume(location.store().await?, &config.data, disk, replay).await });
-    match restored.map_err(|error| restore_failed(&error))? {
-        Some(report) => {
-            tracing::warn!(cluster = report.from, as_of = %report.span().0, "restored the newest backup");
-            if report.partitions.iter().any(|restored| restored.is_behind_log) {
-                tracing::warn!("later changes may be lost, because the continuous backup had no whole cut yet");
-            }
-            for erasure in &report.erasures.unsupported {
-                tracing::error!(%erasure, "the data of an erasure has returned with the backup; erase it again");
-            }
-            if let Some(error) = &report.erasures.damage {
-                tracing::warn!(error, "a part of the store is unreadable, and may name an erasure");
-            }
-        }
-        None => tracing::warn!("the snapshot store has no backup; founding an empty cluster"),
+    let Some(report) = restored.map_err(|error| restore_failed(&error))? else { return Ok(false) };
+    tracing::warn!(cluster = report.from, as_of = %report.span().0, "restored the newest backup");
+    if report.partitions.iter().any(|restored| restored.is_behind_log) {
+        tracing::warn!("later changes may be lost, because the continuous backup had no whole cut yet");
     }
-    Ok(())
+    for erasure in &report.erasures.unsupported {
+        tracing::error!(%erasure, "the data of an erasure has returned with the backup; erase it again");
+    }
+    if let Some(error) = &report.erasures.damage {
+        tracing::warn!(error, "a part of the store is unreadable, and may name an erasure");
+    }
+    Ok(true)
 }
 
 fn restore_failed(error: &RestoreError) -> StartError {
@@ -306,7 +317,8 @@ impl BackupDuties {
         }
     }
 
-    /// Reports the backups of earlier clusters until they are restored, continued or removed.
+    /// Reports the backups of earlier clusters until they are restored, continued or removed. The founding may have missed
+    /// them, because `start-empty` was still set or their volume was not mounted.
     async fn report_abandoned(self) {
         loop {
             if let Ok(found) = self.find_abandoned().await {

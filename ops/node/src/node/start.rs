@@ -55,7 +55,7 @@ use abide_storage::{
 };
 use sha2::{Digest as _, Sha256};
 
-use super::backups::{FolderOrigin, NodeBackups, restore_if_wanted};
+use super::backups::{FolderOrigin, NodeBackups, prepare_founding};
 use super::disk::DataDisk;
 use super::drivers::{DriverThreads, exit_fatally};
 use super::last_words::{RunningNode, Witness};
@@ -229,7 +229,7 @@ fn identify(
             info.store_uuid = pending.store_uuid().to_owned();
             joined = join_or_found(config, runtimes, &peers, service.callers(), &info)?;
             if joined.is_none() {
-                restore_if_wanted(config, &info.store_uuid, runtimes.listeners.handle())?;
+                prepare_founding(config, &info.store_uuid, runtimes.listeners.handle())?;
             }
             let restored = DataDir::peek_identity(&config.data)?;
             if restored.is_some() {

@@ -349,7 +349,7 @@ async fn ranges_of_a_store_with_two_clusters_list_both() {
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path().display().to_string();
     for _ in 0..2 {
-        let program = logging_vault(&place);
+        let program = logging_vault(&place).env("ABIDE_SNAPSHOT__RESTORE", "start-empty");
         let process = program.start();
         until_restorable(&process.admin).await;
         process.stop();
