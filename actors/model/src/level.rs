@@ -30,6 +30,8 @@ pub const RANDOM_SECRETS: u8 = LEVEL_17;
 
 /// In a cluster that requires tokens, every peer needs a credential. The previous release may have none.
 pub const AUTHENTICATED_PEERS: u8 = LEVEL_17;
+/// The cluster stores the nodes' backup window in [`crate::setting::NODES_WINDOW`]. The previous release would refuse it.
+pub const STORED_BACKUP_WINDOW: u8 = LEVEL_17;
 
 /// An unset `partition_builds` means `one`. Below this level it means `mixed`, because all leaders must agree.
 pub const ONE_BUILD_BY_DEFAULT: u8 = LEVEL_17;

@@ -1,7 +1,5 @@
 //! Cluster settings. They apply to all nodes, can change at run time, and are stored in [`crate::table::Settings`].
 
-use std::collections::BTreeMap;
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Setting {
     pub name: &'static str,
@@ -43,19 +41,27 @@ pub const SNAPSHOT_KEEP: Setting = Setting {
     what: "snapshots of a partition that are kept whatever their age",
 };
 
-/// Read it with [`snapshot_retention_ms`].
 pub const SNAPSHOT_RETENTION: Setting = Setting {
     name: "snapshot_retention",
     default: "86400000",
     kind: Kind::Number { min: RETENTION_MS_MIN, max: 13 * MONTH_MS },
-    what: "ms for which snapshots are kept; 15 minutes if only `snapshot_keep` is set",
+    what: "ms for which snapshots are kept",
 };
 
 pub const SNAPSHOT_WINDOW: Setting = Setting {
     name: "snapshot_window",
     default: "",
     kind: Kind::Number { min: 0, max: WINDOW_MS_MAX },
-    what: "ms for which every moment can be restored; 0 uploads no log; if unset, each node uses `snapshot.window`",
+    what: "ms for which every moment can be restored; 0 uploads no log; if unset, the last `snapshot.window` applies",
+};
+
+/// Keeps the nodes' `snapshot.window`, so that a node which loses that setting does not delete the uploaded log. Only the
+/// controller sets it, so it is not among the [`SETTINGS`].
+pub const NODES_WINDOW: Setting = Setting {
+    name: "snapshot_window_of_nodes",
+    default: "0",
+    kind: Kind::Number { min: 0, max: WINDOW_MS_MAX },
+    what: "ms of the longest `snapshot.window` that the nodes had last",
 };
 
 /// The longest window of the continuous backup.
@@ -144,15 +150,6 @@ pub const SETTINGS: &[Setting] = &[
 
 const MONTH_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 const RETENTION_MS_MIN: u64 = 15 * 60 * 1000;
-
-/// Returns the retention in force, given the `stored` settings. The default does not override an operator's count.
-#[must_use]
-pub fn snapshot_retention_ms(stored: &BTreeMap<String, String>) -> u64 {
-    match stored.get(SNAPSHOT_RETENTION.name) {
-        None if stored.contains_key(SNAPSHOT_KEEP.name) => RETENTION_MS_MIN,
-        value => SNAPSHOT_RETENTION.number(value.map(String::as_str)),
-    }
-}
 
 impl Setting {
     #[must_use]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::id::PartitionId;
-use abide_model::setting::{SNAPSHOT_KEEP, snapshot_retention_ms};
+use abide_model::setting::{SNAPSHOT_KEEP, SNAPSHOT_RETENTION};
 use abide_snapshot::{
     Created, CutIndex, ErasureBatch, PointerMove, Repository, SnapshotError, SnapshotKind, SnapshotMeta,
     SnapshotRetention,
@@ -201,7 +201,7 @@ impl Archive {
         let wanted = self.0.cluster.wanted();
         let keep = SnapshotRetention {
             newest: usize::try_from(wanted.number(&SNAPSHOT_KEEP)).unwrap_or(usize::MAX),
-            age: Duration::from_millis(snapshot_retention_ms(&wanted.settings)),
+            age: Duration::from_millis(wanted.number(&SNAPSHOT_RETENTION)),
             log_age: self.0.cluster.log_retention(),
         };
         match repository.collect_with(cuts, partition, keep, GRACE, cuts.confirmed_time(clock::wall()).0).await {

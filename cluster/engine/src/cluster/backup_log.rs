@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
-use abide_model::setting::{SNAPSHOT_INTERVAL, SNAPSHOT_KEEP, SNAPSHOT_WINDOW};
+use abide_model::level;
+use abide_model::setting::{NODES_WINDOW, SNAPSHOT_INTERVAL, SNAPSHOT_KEEP, SNAPSHOT_WINDOW};
+use abide_model::table::NodeState;
 use abide_placement::Wanted;
 use abide_storage::StorageError;
 use tokio::time::Instant;
@@ -40,7 +42,7 @@ fn postponement(wanted: &Wanted, window: Duration) -> Option<Duration> {
 /// The settings of a node that saves backups.
 #[derive(Clone, Debug, Default)]
 pub struct LogBackupSettings {
-    /// Applies while the cluster setting is unset.
+    /// Applies while the cluster setting is unset. With zero, the window that the nodes had last applies.
     pub window: Duration,
     /// Whether the operator has chosen a key, or accepted a plain log.
     pub has_key: bool,
@@ -58,6 +60,7 @@ impl Cluster {
     pub fn enable_log_backup(&self, settings: LogBackupSettings) -> Result<(), StorageError> {
         let erasures = UnsavedErasures::load(settings.folder.clone())?;
         self.backup().lacks_key = !settings.has_key;
+        self.backup().configured_window_ms = Millis::of(settings.window);
         self.0.log_backup.get_or_init(|| LogBackup { settings, erasures });
         Ok(())
     }
@@ -79,9 +82,34 @@ impl Cluster {
         let wanted = self.wanted();
         if wanted.settings.contains_key(SNAPSHOT_WINDOW.name) {
             Duration::from_millis(wanted.number(&SNAPSHOT_WINDOW))
+        } else if backup.settings.window.is_zero() {
+            Duration::from_millis(wanted.number(&NODES_WINDOW))
         } else {
             backup.settings.window
         }
+    }
+
+    /// Returns the next value of [`NODES_WINDOW`] in ms, if it must change. It never returns to zero, and shrinks only
+    /// while all members are alive, because a silent one may have the longest window.
+    pub(crate) fn window_to_store(&self) -> Option<u64> {
+        if !self.level().has(level::STORED_BACKUP_WINDOW) {
+            return None;
+        }
+        let wanted = self.wanted();
+        let statuses = self.statuses();
+        let now = Instant::now();
+        let mut longest = 0;
+        let mut has_all = true;
+        for (node, _) in wanted.nodes.iter().filter(|(_, row)| row.state() != NodeState::Removed) {
+            let alive = statuses.get(node).filter(|report| report.is_alive(now));
+            match alive.and_then(|report| report.status.backup.as_ref()) {
+                Some(backup) => longest = longest.max(backup.configured_window_ms),
+                None => has_all = false,
+            }
+        }
+        let stored = wanted.number(&NODES_WINDOW);
+        let shrinks = has_all && longest > 0 && longest < stored;
+        (longest > stored || shrinks).then_some(longest)
     }
 
     /// Updates the window in the status of the backups, and returns that status.
@@ -129,12 +157,16 @@ impl Cluster {
     /// Returns the age up to which the log and its cuts stay. The start of the window needs a cut before it, which may be
     /// older by one interval and by one period of the thinned cuts.
     ///
-    /// The longest window of the live nodes counts, so a node that lacks the setting by mistake removes nothing.
+    /// Without the cluster setting, the longest window of any node counts, so one wrong node removes nothing.
     pub(crate) fn log_retention(&self) -> Duration {
         let now = Instant::now();
         let alive = self.statuses().into_values().filter(|report| report.is_alive(now));
         let windows = alive.filter_map(|report| Some(Duration::from_millis(report.status.backup.as_ref()?.window_ms)));
-        let window = windows.fold(self.backup_window(), Duration::max);
+        let mut window = windows.fold(self.backup_window(), Duration::max);
+        let wanted = self.wanted();
+        if !wanted.settings.contains_key(SNAPSHOT_WINDOW.name) {
+            window = window.max(Duration::from_millis(wanted.number(&NODES_WINDOW)));
+        }
         if window.is_zero() { window } else { window + 3 * (window / CUTS_PER_WINDOW).max(CUT_INTERVAL_MIN) }
     }
 
@@ -163,6 +195,45 @@ mod tests {
     use abide_model::table::NodeRow;
 
     use super::*;
+    use crate::cluster::wire::NodeStatus;
+
+    const DAY_MS: u64 = 86_400_000;
+
+    /// Returns the first of two nodes, which has no window of its own.
+    fn node_with(settings: &[(&str, u64)]) -> Cluster {
+        let cluster = Cluster::new(NodeId(1));
+        cluster.enable_log_backup(LogBackupSettings { has_key: true, ..LogBackupSettings::default() }).unwrap();
+        let nodes = [1, 2].map(|node| (NodeId(node), NodeRow::default())).into();
+        let settings = settings.iter().map(|(name, ms)| ((*name).to_owned(), ms.to_string())).collect();
+        let mut wanted = Wanted { nodes, settings, ..Wanted::default() };
+        wanted.cluster.created_at = 1;
+        wanted.cluster.features = abide_model::codec::features();
+        cluster.set_wanted(wanted);
+        cluster
+    }
+
+    #[test]
+    fn node_without_a_window_keeps_the_stored_one_until_the_cluster_setting_ends_it() {
+        let cluster = node_with(&[(NODES_WINDOW.name, DAY_MS)]);
+        assert!(cluster.uploads_log() && cluster.log_retention() > Duration::from_millis(DAY_MS));
+
+        let cluster = node_with(&[(NODES_WINDOW.name, DAY_MS), (SNAPSHOT_WINDOW.name, 0)]);
+        assert!(!cluster.uploads_log() && cluster.log_retention().is_zero());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stored_window_grows_at_once_and_shrinks_only_with_all_reports() {
+        let next = |days: &[u64]| {
+            let cluster = node_with(&[(NODES_WINDOW.name, 7 * DAY_MS)]);
+            for (node, days) in (1..).zip(days) {
+                let backup = Some(BackupStatus { configured_window_ms: days * DAY_MS, ..BackupStatus::default() });
+                cluster.record_status(NodeId(node), NodeStatus { backup, ..NodeStatus::default() });
+            }
+            cluster.window_to_store().map(|ms| ms / DAY_MS)
+        };
+        assert_eq!([next(&[30]), next(&[1, 2]), next(&[0, 1])], [Some(30), Some(2), Some(1)]);
+        assert_eq!([next(&[1]), next(&[1, 7]), next(&[0, 0])], [None; 3]);
+    }
 
     #[test]
     fn snapshot_interval_with_a_window_and_no_setting_follows_the_window() {

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use abide_macros::boxed;
 use abide_model::codec;
-use abide_model::command::{Body, MetaAction, MetaCommand, PlaceReplicas, RaiseFeatures, SetNodeState};
+use abide_model::command::{Body, MetaAction, MetaCommand, PlaceReplicas, RaiseFeatures, SetNodeState, SetSetting};
 use abide_model::effect::Answer;
 use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
+use abide_model::setting::NODES_WINDOW;
 use abide_model::table::{NodeRow, NodeState};
 use abide_placement::{Action, GroupSeen, Liveness, PlanLimits, ReplicaProgress, Seen, Wanted, plan};
 use tokio::time::Instant;
@@ -53,6 +54,16 @@ pub async fn run(engine: Engine, sender: Arc<dyn FrameSender>, stop: Stop) {
         activate_returned(&engine, returned).await;
         remove_replaced(&engine, &wanted, &seen).await;
         raise_features(&engine, &wanted, &seen).await;
+        store_backup_window(&engine).await;
+    }
+}
+
+async fn store_backup_window(engine: &Engine) {
+    let Some(window_ms) = engine.cluster().window_to_store() else { return };
+    let setting = SetSetting { name: NODES_WINDOW.name.to_owned(), value: Some(window_ms.to_string()) };
+    let command = MetaCommand::new(MetaAction::SetSetting(setting));
+    if let Err(error) = engine.propose_in(PartitionId::META, Body::Meta(command)).await {
+        tracing::debug!(%error, window_ms, "the window of the backup is not stored yet");
     }
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use abide_api::{SettingBody, Settings, span};
 use abide_model::command::{MetaAction, SetSetting};
 use abide_model::setting::{
-    MIXED_BUILDS, PARTITION_BUILDS, REPLACE_AFTER, SETTINGS, SNAPSHOT_INTERVAL, SNAPSHOT_RETENTION, SNAPSHOT_WINDOW,
-    Setting, snapshot_retention_ms,
+    MIXED_BUILDS, NODES_WINDOW, PARTITION_BUILDS, REPLACE_AFTER, SETTINGS, SNAPSHOT_INTERVAL, SNAPSHOT_RETENTION,
+    SNAPSHOT_WINDOW, Setting,
 };
 use abide_placement::Wanted;
 use axum::Router;
@@ -105,8 +105,8 @@ fn named(name: &str) -> Result<&'static Setting, AdminError> {
 }
 
 fn value(setting: &Setting, wanted: &Wanted) -> Option<String> {
-    if *setting == SNAPSHOT_RETENTION {
-        return Some(snapshot_retention_ms(&wanted.settings).to_string());
+    if *setting == SNAPSHOT_WINDOW {
+        return wanted.settings.get(setting.name).or(wanted.settings.get(NODES_WINDOW.name)).cloned();
     }
     if *setting == PARTITION_BUILDS && !wanted.runs_one_build() {
         return some(MIXED_BUILDS);

@@ -118,7 +118,7 @@ async fn rollback_of_an_erasure_survives_the_next_restore() {
         async || process.admin.get("/cluster").ok::<serde_json::Value>().await["settings"]["snapshot_retention"].take();
     assert_eq!(retention().await, "86400000");
     cli.ok("cluster config set snapshot_keep 1");
-    assert_eq!(retention().await, "900000", "a stored count keeps its meaning");
+    assert_eq!(retention().await, "86400000", "a count does not shorten the retention");
     cli.ok("cluster snapshots create");
     cli.ok("cluster config set snapshot_retention 2d");
     assert_eq!(retention().await, "172800000");
@@ -134,6 +134,9 @@ async fn rollback_of_an_erasure_survives_the_next_restore() {
     process.stop();
 
     fs::remove_dir_all(program.data()).unwrap();
+    let ended = program.run();
+    assert!(ended.code == Some(1) && ended.stderr.contains(report["cluster_id"].as_str().unwrap()), "{ended:?}");
+    let program = program.env("ABIDE_SNAPSHOT__RESTORE", "start-empty");
     let names = |cluster: &Cluster, field: &str| {
         let mention = format!("{} (last saved", report[field].as_str().unwrap());
         cluster.problems.iter().any(|problem| problem.text.contains(&mention))

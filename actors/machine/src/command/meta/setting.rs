@@ -10,7 +10,9 @@
 use abide_model::command::SetSetting;
 use abide_model::effect::Answer;
 use abide_model::quota;
-use abide_model::setting::{IMPORTED_IDS, PARTITION_BUILDS, SETTINGS, SNAPSHOT_RETENTION, SNAPSHOT_WINDOW, Setting};
+use abide_model::setting::{
+    IMPORTED_IDS, NODES_WINDOW, PARTITION_BUILDS, SETTINGS, SNAPSHOT_RETENTION, SNAPSHOT_WINDOW, Setting,
+};
 use abide_model::table::{SettingRow, Settings};
 use abide_model::view::ReadError;
 
@@ -22,7 +24,8 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, command: SetSetting) -> Result<Answer
     if txn.has_level(history::NAMED_QUOTAS) && quota::QuotaSubject::of_setting(&command.name).is_some() {
         return super::quota::carry_out(txn, command);
     }
-    let Some(setting) = Setting::named(&command.name) else {
+    let internal = (command.name == NODES_WINDOW.name).then_some(&NODES_WINDOW);
+    let Some(setting) = Setting::named(&command.name).or(internal) else {
         let names: Vec<_> = SETTINGS.iter().map(|setting| setting.name).collect();
         let shown: String = command.name.chars().take(64).collect();
         return Ok(refusal::invalid(format!("there is no setting `{shown}`, only {}", names.join(", "))));

@@ -46,6 +46,9 @@ pub struct BackupStatus {
     /// The node's uploads for the latest cut that it knows, and since then.
     #[prost(message, optional, tag = "16")]
     pub cut_uploads: Option<CutUploads>,
+    /// The node's `snapshot.window` in ms.
+    #[prost(uint64, tag = "17")]
+    pub configured_window_ms: u64,
 }
 
 /// The uploads that belong to one cut.
