@@ -36,6 +36,7 @@
 mod ages;
 mod backoff;
 mod checker;
+mod clock_steps;
 mod due;
 mod keeper;
 mod log;
@@ -47,7 +48,6 @@ mod upload;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
@@ -109,8 +109,6 @@ struct ArchiveInner {
     repository: OnceCell<Repository>,
     /// Wakes the removal of the old log.
     meta_saved: Notify,
-    /// The time at which this process last recorded a gap or the start of the log, in ms since the Unix epoch.
-    last_gap_at: AtomicU64,
     options: ArchiveOptions,
 }
 
@@ -191,7 +189,6 @@ impl Archive {
             saved_exports: SavedExports::default(),
             repository: OnceCell::new(),
             meta_saved: Notify::new(),
-            last_gap_at: AtomicU64::new(0),
             options,
         };
         (Self(Arc::new(inner)), SaveRequests(receiver))
@@ -218,7 +215,8 @@ impl Archive {
 
     /// Returns whether the store has a state of every group from `time` or later.
     pub fn has_saved_since(&self, time: Millis) -> bool {
-        self.groups().all(|id| self.0.cluster.saved(id).is_some_and(|saved| saved.created_at >= time))
+        let is_recent = |saved: Saved| saved.created_at >= time && clock::has_passed(saved.created_at);
+        self.groups().all(|id| self.0.cluster.saved(id).is_some_and(is_recent))
     }
 
     /// Reports the description of abandoned clusters in the node's status, and returns the previous one.
@@ -233,14 +231,6 @@ impl Archive {
     /// Returns the groups that this node leads.
     fn led(&self) -> Vec<PartitionId> {
         self.groups().filter(|id| self.0.cluster.route(*id) == Route::Here).collect()
-    }
-
-    fn last_gap_at(&self) -> Millis {
-        Millis(self.0.last_gap_at.load(Ordering::Relaxed))
-    }
-
-    fn note_gap(&self) {
-        self.0.last_gap_at.store(clock::wall().0, Ordering::Relaxed);
     }
 
     /// Begins a cut on all nodes. If the driver's queue is full, the cut soon becomes due again.

@@ -320,7 +320,8 @@ impl Cluster {
     pub(crate) fn note_saved(&self, partition: PartitionId, saved: Saved) {
         let mut all = self.all_saved();
         let known = all.entry(partition).or_insert(saved);
-        if crate::clock::later_of(known.created_at, saved.created_at) != known.created_at {
+        let is_later = crate::clock::later_of(known.created_at, saved.created_at) != known.created_at;
+        if saved.index > known.index || (saved.index == known.index && is_later) {
             *known = saved;
         }
     }

@@ -55,7 +55,9 @@ impl Moment {
             return Err(RestoreError::Hole { as_of, hole: hole.clone(), next });
         }
         let complete_at = wanted.min(replay.reach());
-        let until = if options.replay.log == LogUse::Everything { wanted } else { complete_at };
+        // Dates that occur twice name no common moment, and a horizon among them would drop uploaded entries.
+        let lacks_horizon = wanted == LATEST && replay.has_repeated_dates();
+        let until = if options.replay.log == LogUse::Everything || lacks_horizon { wanted } else { complete_at };
         replay.advance(until, &mut ())?;
         let furthest = groups.iter().filter_map(|partition| replay.reach_of(*partition)).max();
         let furthest = furthest.map(|time| time.min(wanted));

@@ -194,6 +194,11 @@ impl Replay {
         Ok(true)
     }
 
+    /// Returns whether the downloaded log has dates from a clock that had stepped back or lagged behind another.
+    pub(crate) fn has_repeated_dates(&self) -> bool {
+        self.spool.has_repeated_dates()
+    }
+
     pub(crate) fn applied_entries(&self) -> u64 {
         self.applied_entries
     }

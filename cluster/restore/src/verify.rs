@@ -35,7 +35,7 @@ pub async fn verify(
 ) -> Result<Vec<CheckedPeriod>, RestoreError> {
     let partitions = Vec::from_iter((0..repository.cluster().partitions).map(PartitionId).chain([PartitionId::META]));
     // These times include the cut's snapshot of meta, so the first may be slightly after the start of the range.
-    let mut times = cuts.times().filter(|time| *time >= range.from).peekable();
+    let mut times = cuts.times_from(range.first_cut).filter(|time| *time >= range.from).peekable();
     let record_fault = match repository.visit_erasures::<SnapshotError>(range.from, |_| Ok(())).await {
         Err(error) if error.is_about_snapshot() => Some(format!("a record of erasures is unusable: {error}")),
         result => result.map(|()| None)?,

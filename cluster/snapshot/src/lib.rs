@@ -79,9 +79,9 @@ pub use manifest::{Manifest, SnapshotKind, SnapshotMeta};
 pub use part::{PART_FORMAT, Part, PartBuilder, PartDescriptor, PartReader, PartSequence, PartSizes};
 pub use pointer::{ClusterDescriptor, REPOSITORY_FORMAT};
 pub use repository::{
-    BaseSnapshot, Collected, Created, CutIndex, ERASURE_SPREAD_MS, ErasureBatch, Heartbeat, LATEST, LOG_SEARCH_DEPTH,
-    LOG_SKEW_MS, Latest, Listed, LogEnd, LogGap, LogRange, PointerMove, REUSE_AGE, Repository, SegmentName, Skipped,
-    SnapshotRetention, Timeline, Verified, WholeCut,
+    BaseSnapshot, CLOCK_STEP_MS_MIN, Collected, Created, CutIndex, ERASURE_SPREAD_MS, ErasureBatch, Heartbeat, LATEST,
+    LOG_SEARCH_DEPTH, LOG_SKEW_MS, Latest, Listed, LogEnd, LogGap, LogRange, PointerMove, REUSE_AGE, Repository,
+    SegmentName, SegmentTime, Skipped, SnapshotRetention, Timeline, Verified, WholeCut,
 };
 pub use segment::{LogRun, SavedEntry, Segment};
 #[cfg(feature = "cloud")]

@@ -10,7 +10,7 @@
 //! <cluster id>/p0003/snapshots/<id>        manifests
 //! <cluster id>/p0003/latest                pointer to the newest snapshot that was verified after its upload
 //! <cluster id>/p0003/checked               time of the last full check, unless a later one found damage
-//! <cluster id>/log/<founding>/<hour>/<time>-<id>   segments of the continuous log
+//! <cluster id>/log/<founding>/<hour>/<time>-<id>   segments of the continuous log, see [`SegmentTime`]
 //! <cluster id>/log/<founding>/gaps/<from>-<until>  periods that the log lacks
 //! <cluster id>/erasures/<time>-<id>                erased keys, which a restore erases again
 //! ```
@@ -41,6 +41,7 @@ mod collect;
 mod create;
 mod cuts;
 mod erasures;
+mod gaps;
 mod heartbeat;
 mod log;
 mod marks;
@@ -53,8 +54,9 @@ pub use collect::{Collected, SnapshotRetention};
 pub use create::{BaseSnapshot, Created, PointerMove, REUSE_AGE};
 pub use cuts::{CutIndex, LATEST, WholeCut};
 pub use erasures::{ERASURE_SPREAD_MS, ErasureBatch};
+pub use gaps::LogGap;
 pub use heartbeat::Heartbeat;
-pub use log::{LOG_SEARCH_DEPTH, LOG_SKEW_MS, LogEnd, LogGap, SegmentName};
+pub use log::{CLOCK_STEP_MS_MIN, LOG_SEARCH_DEPTH, LOG_SKEW_MS, LogEnd, SegmentName, SegmentTime};
 pub use ranges::LogRange;
 pub use read::{Latest, Skipped, Verified};
 pub use timeline::Timeline;

@@ -5,8 +5,8 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use abide_model::erasure::Erasure;
 use abide_model::id::{Millis, PartitionId};
 use abide_snapshot::{
-    ErasureBatch, LogGap, LogRun, MemoryStore, Repository, SavedEntry, Segment, SnapshotError, SnapshotMeta,
-    SnapshotRetention,
+    ErasureBatch, LogGap, LogRun, MemoryStore, Repository, SavedEntry, Segment, SegmentTime, SnapshotError,
+    SnapshotMeta, SnapshotRetention,
 };
 
 use crate::common::{meta, rows};
@@ -169,4 +169,25 @@ async fn clock_that_was_ahead_moves_neither_the_end_of_the_range_nor_retention()
     assert_eq!(backup.repository.cuts().await.unwrap().confirmed_time(ahead), backup.now());
     backup.repository = backup.repository.seen_at(backup.now());
     assert_eq!(backup.ranges().await, [(1, 3)]);
+}
+
+#[tokio::test]
+async fn date_of_a_wrong_clock_neither_stops_nor_extends_the_removal() {
+    let mut backup = Backup::start().await;
+    let window = Duration::from_mins(20);
+    let ahead = Millis(1_000_000 * MINUTE_MS);
+    let upload = async |backup: &Backup, date: Millis| {
+        let time = SegmentTime { order: ahead.plus(backup.now().0 / 2), date };
+        backup.repository.put_segment(&Segment::new(FOUNDED_AT), time, 0).await.unwrap();
+    };
+    upload(&backup, ahead).await;
+    backup.minute = 100;
+    for _ in 0..30 {
+        backup.minute += 1;
+        upload(&backup, if backup.minute == 125 { Millis(1) } else { backup.now() }).await;
+    }
+    let meta = SnapshotMeta { partition: P0, cut: 1, created_at: backup.now(), founded_at: FOUNDED_AT, ..meta(1) };
+    backup.repository.create(meta, rows(1, 0).into_iter().map(Ok::<_, Infallible>)).await.unwrap();
+    backup.repository.collect_log(&backup.repository.cuts().await.unwrap(), window, backup.now()).await.unwrap();
+    assert_eq!(backup.count("/log/") - backup.count("/gaps/"), 21);
 }

@@ -21,6 +21,7 @@
 //! | `history`, `consensus`, `steps`, `holders` | checks of committed entries, of raft messages, of running steps and of limits |
 //! | `model` | the reference interpreter of committed entries |
 //! | `mixed` | runs the workload and the checker of the crate `promises` without the model, and restores a random moment |
+//! | `clock_steps` | steps the clocks under a continuous backup, and restores the moments that the status claims |
 //! | `audit` | the final checks |
 //! | `backup` | uploads the run's cuts to a faulty object store and restores them |
 //! | `recording` | writes the committed logs of a run to a file, for the replay by later builds |
@@ -32,6 +33,7 @@ mod books;
 mod builds;
 mod canary;
 mod clients;
+mod clock_steps;
 mod consensus;
 mod counts;
 mod deploys;
@@ -62,6 +64,7 @@ mod watchers;
 mod workload;
 
 pub use canary::Canary;
+pub use clock_steps::run_clock_steps;
 pub use counts::EventCounts;
 pub use mixed::run_mixed;
 pub use recording::record;

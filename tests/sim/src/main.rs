@@ -54,6 +54,9 @@ struct SimArguments {
     /// Keep one disk slow or one link broken, and check that work ends meanwhile
     #[arg(long, conflicts_with_all = ["canary", "keep", "drivers", "transactions", "mix", "planned"])]
     lasting: bool,
+    /// Step the clocks under a continuous backup, and restore the moments that the status claims
+    #[arg(long, conflicts_with_all = ["canary", "keep", "drivers", "transactions", "mix", "planned", "lasting", "record"])]
+    clock_steps: bool,
     /// Write the committed logs of each seed to this folder, for the replay by later builds
     #[arg(
         long,
@@ -124,6 +127,7 @@ fn run_seed(arguments: &SimArguments, seed: u64) -> SeedReport {
             (report, format!(" --record {}", folder.display()))
         }
         (None, None) if arguments.planned => (sim::run_planned(seed), " --planned".to_owned()),
+        (None, None) if arguments.clock_steps => (sim::run_clock_steps(seed), " --clock-steps".to_owned()),
         (None, None) if arguments.lasting => (sim::run_lasting(seed), " --lasting".to_owned()),
         (None, None) => match (arguments.mix, arguments.drivers) {
             (Some(mix), _) => {

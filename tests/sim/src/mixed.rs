@@ -2,7 +2,7 @@
 //! The nodes upload their logs meanwhile, and the same history judges the restore of a random moment.
 
 mod restore;
-mod store;
+pub(crate) mod store;
 
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -41,7 +41,7 @@ const BACKUP_WINDOW: Duration = Duration::from_secs(60 * 60);
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(120);
 const UPLOAD_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A folder in memory, where a sync costs nothing.
-const MEMORY_FOLDER: &str = "/dev/shm";
+pub(crate) const MEMORY_FOLDER: &str = "/dev/shm";
 
 /// Runs the features of `mix` under the faults of `seed`, which also selects a missing `node_count`.
 #[must_use]

@@ -28,6 +28,8 @@ const EVENTS: &str = "turns, sends, flows, sends by objects, sends by services, 
 
 const LASTING_SEEDS: u64 = 8;
 
+const CLOCK_STEP_SEEDS: u64 = 8;
+
 const PLANNED_SEEDS: u64 = 12;
 
 const PLANNED_EVENTS: &str = "handovers, draining attempts, relayed commands, duplicate relays, yields, expired leases, \
@@ -47,6 +49,20 @@ fn planned_scenarios_keep_invariants_and_reach_all_events() {
 #[test]
 fn work_through_ready_nodes_ends_while_a_fault_lasts() {
     assert_reached(sim::run_lasting, LASTING_SEEDS, "slow disks, cut links, requests during faults");
+}
+
+#[test]
+fn claimed_moments_of_a_backup_restore_under_clock_steps() {
+    let events = "steps back, steps forward, restarts with another clock, claimed moments, restored ends";
+    assert_reached(sim::run_clock_steps, CLOCK_STEP_SEEDS, events);
+}
+
+#[test]
+fn clock_step_with_a_lag_an_idle_partition_or_a_restart_claims_no_wrong_moment() {
+    for seed in [102, 115, 119, 136] {
+        let report = sim::run_clock_steps(seed);
+        assert!(report.violation.is_none(), "{report:?}");
+    }
 }
 
 fn assert_reached(run_seed: fn(u64) -> sim::SeedReport, seeds: u64, events: &str) {

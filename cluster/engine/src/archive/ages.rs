@@ -80,18 +80,32 @@ impl LogCoverage {
             marks.map(|mark| mark.current_at).filter(|time| clock::has_passed(Millis(*time))).max()
         };
         let current_at = groups(partitions).map(current_at).min().flatten();
-        let mut ranges =
-            reports.iter().max_by_key(|report| (report.whole_cut_at, report.log_ranges.len()))?.log_ranges.clone();
+        let listing =
+            reports.iter().max_by_key(|report| (report.listed_cut, report.whole_cut_at, report.log_ranges.len()))?;
+        let mut ranges = listing.log_ranges.clone();
         if let Some(open) = ranges.last_mut().filter(|range| range.is_open) {
             open.until = clock::later_of(Millis(open.until), Millis(current_at.unwrap_or(open.from))).0;
+        }
+        // A listing may lack a gap until the next whole cut.
+        for gap in reports.iter().filter_map(|report| report.last_gap).filter(|gap| gap.cut >= listing.listed_cut) {
+            ranges.retain(|range| range.from < gap.from);
+            for range in &mut ranges {
+                range.until = range.until.min(gap.from);
+                range.is_open = false;
+            }
         }
         let since = reports.iter().filter_map(|report| report.window_since).min().map_or_else(clock::wall, Millis);
         // Uploaded entries count only once a cut precedes them.
         let whole_cut_at = reports.iter().filter_map(|report| report.whole_cut_at).max();
+        let whole_cut_at = whole_cut_at.filter(|time| clock::has_passed(Millis(*time)));
         let current_at = match ranges.last() {
             Some(range) if range.is_open => Some(range.until),
             closed => closed.map(|range| range.until).max(whole_cut_at),
         };
+        // The newest cut may be dated by a clock that is ahead of the leaders'.
+        for range in &mut ranges {
+            range.until = range.until.max(range.from);
+        }
         Some(Self { window, lag: age(current_at.map_or(since, Millis)), age: age(since), ranges })
     }
 

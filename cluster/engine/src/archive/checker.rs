@@ -139,7 +139,9 @@ impl Checker<'_> {
             is_open: range.is_open && cluster.log_name() == Some(range.founded_at),
         };
         let newest = ranges[ranges.len().saturating_sub(REPORTED_RANGES_MAX)..].iter().map(status).collect();
-        cluster.backup().log_ranges = newest;
+        let mut report = cluster.backup();
+        report.log_ranges = newest;
+        report.listed_cut = cuts.whole().map_or(0, |cut| cut.number);
         Ok(())
     }
 

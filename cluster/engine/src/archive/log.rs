@@ -14,7 +14,7 @@ use abide_model::command::{Body, MetaAction};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::view::RawView;
 use abide_partition::{count_commands, decode_entry};
-use abide_snapshot::{LogGap, LogRun, Repository, SavedEntry, Segment, SnapshotError};
+use abide_snapshot::{LogGap, LogRun, Repository, SavedEntry, Segment, SegmentTime, SnapshotError};
 use abide_storage::{EntryKind, LogEntry};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -22,6 +22,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Archive;
+use super::clock_steps::ClockReading;
 use crate::clock;
 use crate::cluster::Route;
 use crate::cluster::wire::{CutUploads, LogMark};
@@ -46,6 +47,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(5);
 pub const LAST_UPLOAD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which a log without a cut requests another one. It doubles, because a large cut takes long.
 const CUT_PAUSE: Duration = Duration::from_secs(10);
+/// Most steps of the clock that wait for the store. Further ones count as a single step.
+const UNSENT_STEPS_MAX: usize = 16;
 
 struct LogUploader<'a> {
     archive: &'a Archive,
@@ -53,6 +56,10 @@ struct LogUploader<'a> {
     activity: Option<UnchangedIndex>,
     /// A segment whose upload has failed.
     unsent: Option<Segment>,
+    /// The last reading of the clock, while this node leads a group.
+    reading: Option<ClockReading>,
+    /// Steps of the clock that the store does not know yet, oldest first.
+    unsent_steps: Vec<LogGap>,
     /// The groups whose end this node has searched in the store.
     searched: BTreeSet<PartitionId>,
     /// The last uploaded index of each group whose next entries this node lacks.
@@ -103,6 +110,8 @@ impl Archive {
             archive: &self,
             activity: None,
             unsent: None,
+            reading: None,
+            unsent_steps: Vec::new(),
             searched: BTreeSet::new(),
             missing: BTreeMap::new(),
             cut_pause: CUT_PAUSE,
@@ -124,6 +133,12 @@ impl Archive {
         }
         let last_rounds = async { while uploader.round().await == Backlog::Remaining {} };
         let _ = timeout(LAST_UPLOAD_TIMEOUT, last_rounds).await;
+    }
+
+    /// Returns the time through which the store has the groups that this node leads, as far as that is known.
+    fn uploaded_until(&self) -> Option<Millis> {
+        let marks = self.led().into_iter().filter_map(|id| self.0.cluster.log_mark(id));
+        marks.map(|mark| mark.current_at).filter(|time| *time > 0).min().map(Millis)
     }
 
     /// Returns whether a quorum has confirmed that this node's replica is current.
@@ -175,14 +190,20 @@ impl LogUploader<'_> {
         if !cluster.uploads_log() {
             cluster.backup().log_marks.clear();
             self.unsent = None;
+            self.reading = None;
             self.searched.clear();
             return self.archive.upload_erasures().await.map(|()| Backlog::Empty);
         }
         let repository = self.archive.repository().await?;
         let founded_at = cluster.log_name().unwrap_or_default();
-        self.send(repository).await?;
         let mut groups = self.archive.led();
         self.search_ends(repository, founded_at, &groups).await?;
+        if groups.is_empty() {
+            self.reading = None;
+        } else if self.reading.is_none() {
+            self.continue_last_segment(repository, founded_at).await?;
+        }
+        self.send(repository, founded_at).await?;
         groups.extend(self.overdue(&groups));
         self.missing.retain(|id, saved| cluster.log_mark(*id).is_some_and(|mark| mark.index == saved.index));
         // During a backlog, the group that lags most goes first.
@@ -206,16 +227,53 @@ impl LogUploader<'_> {
         } else {
             cluster.note_log_marks(&marks(&round.segment, |run| LogMark { complete_at: 0, ..mark(run) }));
         }
-        self.send(repository).await?;
+        self.send(repository, founded_at).await?;
         self.request_cut(repository, founded_at).await?;
         Ok(if round.bytes < SEGMENT_BYTES_SOFT_MAX { Backlog::Empty } else { Backlog::Remaining })
     }
 
+    /// Takes over the clock of the previous leader or process, to which this node's own may be a step.
+    async fn continue_last_segment(&mut self, repository: &Repository, founded_at: u64) -> Result<(), SnapshotError> {
+        let cluster = &self.archive.0.cluster;
+        let time = repository.last_segment(founded_at).await?.unwrap_or_else(|| cluster.segment_time());
+        cluster.raise_segment_order(time.order);
+        self.reading = Some(ClockReading { time, read_at: None });
+        Ok(())
+    }
+
+    /// Returns the time for the next segment, after recording the steps that have led the clock there.
+    async fn record_steps(&mut self, repository: &Repository, founded_at: u64) -> Result<SegmentTime, SnapshotError> {
+        let cluster = &self.archive.0.cluster;
+        loop {
+            let time = cluster.segment_time();
+            if let Some(reading) = self.reading.as_mut().filter(|_| self.unsent_steps.len() < UNSENT_STEPS_MAX) {
+                let now = Instant::now();
+                if let Some(step) = reading.step_to(time, now) {
+                    // The entries that await their upload have lost their dates too.
+                    let from = self.archive.uploaded_until().map_or(step.from, |time| time.min(step.from));
+                    self.unsent_steps.push(cluster.note_gap(LogGap { from, ..step }));
+                    // A segment that follows the mark must state no time of the earlier clock.
+                    for run in self.unsent.iter_mut().flat_map(|segment| &mut segment.runs) {
+                        run.complete_at = 0;
+                    }
+                }
+                *reading = ClockReading { time, read_at: Some(now) };
+            }
+            let Some(step) = self.unsent_steps.first().copied() else { return Ok(time) };
+            repository.put_gap(founded_at, step).await?;
+            self.unsent_steps.remove(0);
+            tracing::info!(from = %step.from, until = %step.until, "the clock has stepped; beginning a new restorable range");
+            self.archive.begin_cut(cluster.cut() + 1);
+        }
+    }
+
     /// Uploads the erasures first, so that no moment after one is restorable without its record.
-    async fn send(&mut self, repository: &Repository) -> Result<(), SnapshotError> {
+    async fn send(&mut self, repository: &Repository, founded_at: u64) -> Result<(), SnapshotError> {
         self.archive.upload_erasures().await?;
+        let time = self.record_steps(repository, founded_at).await?;
         let Some(segment) = &self.unsent else { return Ok(()) };
-        let bytes = repository.put_segment(segment, clock::wall(), random::u64()).await?;
+        self.archive.0.cluster.raise_segment_order(time.order.plus(1));
+        let bytes = repository.put_segment(segment, time, random::u64()).await?;
         self.archive.0.metrics.log_uploaded(bytes);
         let cut = self.archive.0.cluster.cut();
         self.archive.0.cluster.note_uploads(CutUploads { cut, log_bytes: bytes, ..CutUploads::default() });
@@ -322,16 +380,16 @@ impl LogUploader<'_> {
     /// Records that the log begins now, or begins again, and gives it a cut to start from.
     async fn record_gaps(&self, repository: &Repository, round: &Round) -> Result<(), SnapshotError> {
         let founded_at = round.segment.founded_at;
-        self.archive.note_gap();
+        let cluster = &self.archive.0.cluster;
         if round.starts_log {
-            repository.put_gap(founded_at, LogGap::start(clock::wall())).await?;
+            repository.put_gap(founded_at, cluster.note_gap(LogGap::start(clock::wall()))).await?;
         }
         if let Some(from) = round.lost_after {
-            repository.put_gap(founded_at, LogGap::lost(from, clock::wall())).await?;
+            repository.put_gap(founded_at, cluster.note_gap(LogGap::lost(from, clock::wall()))).await?;
             tracing::error!(%from, "the continuous backup has a gap, because entries were trimmed before their upload");
             self.archive.0.metrics.log_gap();
         }
-        self.archive.begin_cut(self.archive.0.cluster.cut() + 1);
+        self.archive.begin_cut(cluster.cut() + 1);
         Ok(())
     }
 
@@ -343,8 +401,13 @@ impl LogUploader<'_> {
             self.cut_pause = CUT_PAUSE;
         } else if Instant::now() >= self.cut_due {
             // The store may be new or emptied, while the nodes continue from the marks of the earlier one.
-            if repository.gaps(founded_at).await?.is_empty() {
-                repository.put_gap(founded_at, LogGap::start(clock::wall())).await?;
+            let gaps = repository.gaps(founded_at).await?;
+            if gaps.is_empty() {
+                repository.put_gap(founded_at, LogGap::start(clock::wall()).after_cut(cluster.cut())).await?;
+            }
+            // No cut would follow the mark of an earlier release until the clock has returned to its date.
+            for gap in gaps.into_iter().filter(|gap| gap.cut.is_none() && !clock::has_passed(gap.until)) {
+                repository.put_gap(founded_at, gap.after_cut(cluster.cut())).await?;
             }
             self.archive.begin_cut(cluster.cut() + 1);
             self.cut_pause = (self.cut_pause * 2).min(cluster.cut_interval());

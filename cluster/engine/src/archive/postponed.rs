@@ -10,7 +10,7 @@ use std::time::Duration;
 use abide_model::id::Millis;
 
 use super::Archive;
-use super::ages::{LogCoverage, whole_cut_at};
+use super::ages::LogCoverage;
 use crate::clock;
 use crate::cluster::wire::CutUploads;
 
@@ -58,9 +58,7 @@ impl Archive {
         let statuses = self.0.cluster.statuses();
         let coverage = LogCoverage::of(statuses.values(), self.0.target.partitions).unwrap_or_default();
         let is_covered = coverage.ranges.last().is_some_and(|range| range.is_open && Millis(range.until) >= time);
-        // The ranges show a new gap only after the next listing.
-        let follows_gaps = whole_cut_at(statuses.values()).is_some_and(|cut_at| cut_at >= self.last_gap_at());
-        self.0.cluster.cut_postponement().is_some() && is_covered && follows_gaps
+        self.0.cluster.cut_postponement().is_some() && is_covered
     }
 
     fn latest_cut(&self) -> Option<LatestCut> {

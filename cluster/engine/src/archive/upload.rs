@@ -109,6 +109,7 @@ impl Archive {
         }
         self.upload_erasures().await?;
         let partition = exported.partition;
+        self.0.cluster.raise_segment_order(exported.taken_at);
         let created = self.0.saved_exports.save(repository, self.meta(exported), exported).await?;
         let meta = &created.manifest.meta;
         let bytes = created.manifest.stored_bytes();
@@ -134,7 +135,8 @@ impl Archive {
         if batch.erasures.is_empty() || batch.founded_at == 0 {
             return Ok(());
         }
-        self.repository().await?.put_erasures(&batch, clock::wall(), random::u64()).await?;
+        // Retention would remove a record early if its time were from a clock that has stepped back.
+        self.repository().await?.put_erasures(&batch, cluster.segment_time().order, random::u64()).await?;
         unsaved.remove(&batch.erasures);
         // The next checkpoint repeats a failed write, and reports its error.
         let _ = unsaved.persist();

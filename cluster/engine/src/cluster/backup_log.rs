@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
@@ -9,12 +10,14 @@ use abide_model::level;
 use abide_model::setting::{NODES_WINDOW, SNAPSHOT_INTERVAL, SNAPSHOT_KEEP, SNAPSHOT_WINDOW};
 use abide_model::table::NodeState;
 use abide_placement::Wanted;
+use abide_snapshot::{LogGap, SegmentTime};
 use abide_storage::StorageError;
 use tokio::time::Instant;
 
 use super::Cluster;
 use super::unsaved_erasures::UnsavedErasures;
-use super::wire::{BackupStatus, CutUploads, LogMark};
+use super::wire::{BackupStatus, CutUploads, GapStatus, LogMark};
+use crate::clock;
 
 /// Cuts per window, at least. They bound the replay of a restore.
 const CUTS_PER_WINDOW: u32 = 24;
@@ -53,6 +56,15 @@ pub struct LogBackupSettings {
 pub(super) struct LogBackup {
     settings: LogBackupSettings,
     erasures: UnsavedErasures,
+    /// The highest order of a segment or date of a cut, less half of the steady time when it became known. Like log time,
+    /// the order thus advances at half speed until the time of day catches up.
+    order_base: AtomicU64,
+}
+
+impl LogBackup {
+    fn lowest_order(&self) -> Millis {
+        Millis(self.order_base.load(Ordering::Relaxed)).plus(clock::steady().0 / 2)
+    }
 }
 
 impl Cluster {
@@ -61,7 +73,7 @@ impl Cluster {
         let erasures = UnsavedErasures::load(settings.folder.clone())?;
         self.backup().lacks_key = !settings.has_key;
         self.backup().configured_window_ms = Millis::of(settings.window);
-        self.0.log_backup.get_or_init(|| LogBackup { settings, erasures });
+        self.0.log_backup.get_or_init(|| LogBackup { settings, erasures, order_base: AtomicU64::new(0) });
         Ok(())
     }
 
@@ -122,7 +134,8 @@ impl Cluster {
         let window_ms = Millis::of(self.backup_window());
         let mut status = self.backup();
         status.window_ms = window_ms;
-        status.window_since = (window_ms > 0).then(|| status.window_since.unwrap_or(crate::clock::wall().0));
+        status.segment_order = self.0.log_backup.get().map_or(0, |backup| backup.lowest_order().0);
+        status.window_since = (window_ms > 0).then(|| status.window_since.unwrap_or(clock::wall().0));
         Some(status.clone())
     }
 
@@ -168,6 +181,30 @@ impl Cluster {
             window = window.max(Duration::from_millis(wanted.number(&NODES_WINDOW)));
         }
         if window.is_zero() { window } else { window + 3 * (window / CUTS_PER_WINDOW).max(CUT_INTERVAL_MIN) }
+    }
+
+    /// Returns the time for the name of a segment that is uploaded now. Log time keeps its order across restarts and failovers.
+    pub(crate) fn segment_time(&self) -> SegmentTime {
+        let date = clock::wall();
+        let lowest = self.0.log_backup.get().map(LogBackup::lowest_order).unwrap_or_default();
+        SegmentTime { order: clock::now().max(lowest).max(date), date }
+    }
+
+    /// Keeps the names of later segments at or above `order`.
+    pub(crate) fn raise_segment_order(&self, order: Millis) {
+        if let Some(backup) = self.0.log_backup.get() {
+            backup.order_base.fetch_max(order.0.saturating_sub(clock::steady().0 / 2), Ordering::Relaxed);
+        }
+    }
+
+    /// Ends the reported range at a gap that this node has just found. Returns the gap with its place among the cuts.
+    pub(crate) fn note_gap(&self, gap: LogGap) -> LogGap {
+        let cut = self.cut();
+        let mut status = self.backup();
+        let unlisted = status.last_gap.filter(|earlier| earlier.cut >= status.listed_cut);
+        let from = unlisted.map_or(gap.from.0, |earlier| earlier.from.min(gap.from.0));
+        status.last_gap = Some(GapStatus { from, cut });
+        gap.after_cut(cut)
     }
 
     pub(crate) fn log_mark(&self, partition: PartitionId) -> Option<LogMark> {

@@ -85,6 +85,7 @@ impl Cluster {
         }
         if let Some(backup) = status.backup.as_ref().filter(|_| node != self.0.node) {
             self.note_log_marks(&backup.log_marks);
+            self.raise_segment_order(Millis(backup.segment_order));
         }
         if node == self.0.node {
             self.note_own_progress(&status.replicas);

@@ -22,7 +22,7 @@ mod link;
 mod quota;
 mod watch;
 
-pub use backup::{BackupStatus, CutUploads, LogMark, RangeStatus};
+pub use backup::{BackupStatus, CutUploads, GapStatus, LogMark, RangeStatus};
 pub(crate) use compaction::{CompactRound, RoundOutcome};
 pub(crate) use delegation::{
     AttemptCommands, AttemptEvents, CodeStatus, DelegatedVersion, WireAttempt, WireAttemptEvent,

@@ -90,7 +90,7 @@ impl<V: FnMut(ErasureId, Option<KeySelection>) -> Result<(), RestoreError>> Trac
             let start = Millis(starts.get(&founded_at).unwrap_or(&self.since).0.saturating_sub(LOG_SKEW_MS));
             for hour in cluster.log_hours(founded_at, start).await? {
                 let mut names = cluster.segments(founded_at, hour).await?;
-                names.retain(|name| name.time >= start);
+                names.retain(|name| name.time.order >= start);
                 let reads = stream::iter(names).map(|name| read_segment(cluster, founded_at, name));
                 let mut reads = reads.buffered(DOWNLOADS_MAX);
                 while let Some(found) = reads.next().await {
@@ -156,7 +156,7 @@ async fn read_segment(cluster: &Repository, founded_at: u64, name: SegmentName) 
     for run in segment.runs.iter().filter(|run| PartitionId(run.partition) != PartitionId::META) {
         for saved in run.entries()?.iter().filter(|saved| !saved.data.is_empty()) {
             let entry = decode_entry(&saved.data).map_err(|error| SnapshotError::Damaged {
-                object: format!("the segment of {}", name.time),
+                object: format!("the segment of {}", name.time.date),
                 reason: error.to_string(),
             })?;
             for body in entry.commands.into_iter().filter_map(|command| command.body) {

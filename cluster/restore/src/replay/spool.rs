@@ -8,10 +8,11 @@ use std::fmt;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use abide_model::codec;
 use abide_model::id::{Millis, PartitionId};
-use abide_snapshot::{LOG_SKEW_MS, LogRun, Repository};
+use abide_snapshot::{CLOCK_STEP_MS_MIN, LATEST, LOG_SKEW_MS, LogRun, Repository, SegmentTime, SnapshotMeta};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 
@@ -21,6 +22,13 @@ use crate::{RestoreError, error};
 
 /// Segments in flight. Each has about 16 MiB at most.
 pub(crate) const DOWNLOADS_MAX: usize = 8;
+/// Distance in ms within which missing runs are searched, unless a gap or damage explains them. Releases before 0.1.17
+/// named segments by a clock that could step back. After a larger step, they took a new cut.
+const MISPLACED_MS_MAX: u64 = 4 * 60 * 60 * 1_000;
+/// Time in ms before a cut of those releases from which a restore of the newest state reads. Their last segments may be
+/// misplaced there, and no later one would reveal that. It equals their default interval of cuts.
+const MISPLACED_END_MS_MAX: u64 = 10 * 60 * 1_000;
+const CLOCK_STEPPED: &str = "a clock has stepped, so the times of the next entries are unreliable";
 
 /// A part of the log that is missing or damaged.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +36,7 @@ pub struct LogHole {
     pub partition: PartitionId,
     /// The time through which the partition's log is complete.
     pub after: Millis,
-    /// The error of a damaged segment that may have held the entries.
+    /// The cause, if it is known, such as the error of a damaged segment that may have held the entries.
     pub damage: Option<String>,
 }
 
@@ -44,6 +52,17 @@ pub(super) struct LogSpool {
     file: RunFile,
     chains: BTreeMap<PartitionId, RunChain>,
     holes: BTreeMap<PartitionId, LogHole>,
+}
+
+/// The segments that one download reads.
+#[derive(Clone, Copy)]
+struct DownloadSpan {
+    /// The lowest [`SegmentTime::order`].
+    since: Millis,
+    /// The date through which the chains should be complete.
+    until: Millis,
+    /// Whether the store records lost entries after the cut.
+    has_gap: bool,
 }
 
 /// Linked lists of runs. Each record has the offset of its successor, its own length and its run, so memory does not
@@ -93,12 +112,18 @@ struct RunChain {
     end: u64,
     /// The time at which `end` was saved. A run without that entry claims a later time only if its clock was ahead.
     end_saved_at: Millis,
+    /// The latest time that a run has stated.
     complete_at: Millis,
+    /// The time that the last run has stated. It is earlier than `complete_at` if a clock has stepped back.
+    last_stated: Option<Millis>,
+    has_repeated_dates: bool,
+    /// Whether the chain ends before a run whose clock has jumped over the wanted time, and has returned later.
+    ends_at_step: bool,
     /// The offsets of two records in the chain's list, which begins with an empty one.
     last_taken: u64,
     last_linked: u64,
     /// Runs that begin after `end`, sorted by their start. The missing ones may follow, because nodes upload
-    /// independently. The list grows for [`LOG_SKEW_MS`] at most.
+    /// independently. The list grows until the chain [is broken](Self::is_broken).
     unlinked: Vec<SpooledRun>,
     /// The error of the first damaged segment since the chain was last whole.
     damage: Option<String>,
@@ -109,7 +134,7 @@ struct SpooledRun {
     after: u64,
     last: u64,
     complete_at: Millis,
-    uploaded_at: Millis,
+    uploaded_at: SegmentTime,
     offset: u64,
 }
 
@@ -121,6 +146,9 @@ impl RunChain {
             end: index,
             end_saved_at: complete_at,
             complete_at,
+            last_stated: None,
+            has_repeated_dates: false,
+            ends_at_step: false,
             last_taken: head,
             last_linked: head,
             unlinked: Vec::new(),
@@ -128,7 +156,7 @@ impl RunChain {
         })
     }
 
-    fn add(&mut self, run: &LogRun, uploaded_at: Millis, file: &mut RunFile) -> io::Result<()> {
+    fn add(&mut self, run: &LogRun, uploaded_at: SegmentTime, until: Millis, file: &mut RunFile) -> io::Result<()> {
         // A run without new entries is never linked, so it needs no record.
         let has_news = run.last > self.end.max(run.after);
         let offset = if has_news { file.append(&run.to_stored())? } else { 0 };
@@ -136,13 +164,23 @@ impl RunChain {
         let place = self.unlinked.partition_point(|other| other.after <= run.after);
         self.unlinked.insert(place, SpooledRun { after: run.after, last: run.last, complete_at, uploaded_at, offset });
         let mut count = 0;
-        while let Some(run) = self.unlinked.get(count).filter(|run| run.after <= self.end) {
+        while let Some(run) = self.unlinked.get(count).copied().filter(|run| run.after <= self.end) {
+            if self.jumps_over(until, &run, &self.unlinked[count + 1..]) {
+                self.ends_at_step = true;
+                break;
+            }
             let complete_at =
                 if run.last < self.end { run.complete_at.min(self.end_saved_at) } else { run.complete_at };
             self.complete_at = self.complete_at.max(complete_at);
+            if run.last >= self.end && run.complete_at.0 > 0 {
+                self.last_stated = Some(run.complete_at);
+            }
             if run.last > self.end {
+                let date = run.uploaded_at.date;
+                let has_stepped_back = self.end > self.start && date.plus(CLOCK_STEP_MS_MIN) < self.end_saved_at;
+                self.has_repeated_dates |= has_stepped_back || run.uploaded_at.is_repeated();
                 self.end = run.last;
-                self.end_saved_at = run.uploaded_at;
+                self.end_saved_at = date;
                 file.link(self.last_linked, run.offset)?;
                 self.last_linked = run.offset;
             }
@@ -155,6 +193,16 @@ impl RunChain {
         Ok(())
     }
 
+    /// Returns whether the clock of `run` has skipped `moment`, although a `later` run is from before that moment. Only
+    /// releases before 0.1.17 left such steps without a mark.
+    fn jumps_over(&self, moment: Millis, run: &SpooledRun, later: &[SpooledRun]) -> bool {
+        let is_in_skipped_period = |other: &SpooledRun| {
+            let is_earlier = other.complete_at <= moment && other.complete_at.plus(CLOCK_STEP_MS_MIN) < run.complete_at;
+            is_earlier && other.complete_at > self.complete_at.plus(CLOCK_STEP_MS_MIN)
+        };
+        self.complete_at <= moment && moment < run.complete_at && later.iter().any(is_in_skipped_period)
+    }
+
     fn take(&mut self, file: &RunFile) -> io::Result<Option<LogRun>> {
         if self.last_taken == self.last_linked {
             return Ok(None);
@@ -163,9 +211,20 @@ impl RunChain {
         Ok(Some(run.ok_or(io::ErrorKind::InvalidData)?))
     }
 
-    /// Returns whether the missing runs would have been uploaded by `now`.
-    fn is_broken(&self, now: Millis) -> bool {
-        self.unlinked.first().is_some_and(|run| run.uploaded_at.plus(LOG_SKEW_MS) < now)
+    /// Returns whether runs are missing without a known cause, so that they may have other names than expected.
+    fn may_have_misplaced_runs(&self, span: DownloadSpan) -> bool {
+        !self.unlinked.is_empty() && !span.has_gap && self.damage.is_none() && !self.ends_at_step
+    }
+
+    /// Returns whether the missing runs would have been named before `order`.
+    fn is_broken(&self, order: Millis, span: DownloadSpan) -> bool {
+        let patience_ms = if self.may_have_misplaced_runs(span) { MISPLACED_MS_MAX } else { LOG_SKEW_MS };
+        self.ends_at_step || self.unlinked.first().is_some_and(|run| run.uploaded_at.order.plus(patience_ms) < order)
+    }
+
+    /// Returns whether the chain still takes the runs of the segment at `order`.
+    fn is_open(&self, order: Millis, span: DownloadSpan) -> bool {
+        self.complete_at <= span.until && !self.is_broken(order, span)
     }
 }
 
@@ -176,25 +235,56 @@ impl LogSpool {
         options: LogReplayOptions<'_>,
         observer: &mut dyn ReplayObserver,
     ) -> Result<Self, RestoreError> {
-        let unusable = |source| error::temporary_file(options.folder, source);
-        let file = RunFile { file: tempfile::tempfile_in(options.folder).map_err(unusable)?, bytes: 0 };
-        let mut spool =
-            Self { folder: options.folder.to_owned(), file, chains: BTreeMap::new(), holes: BTreeMap::new() };
-        let founded_at = base.cut.founded_at;
-        if !base.cut.is_logged(&repository.gaps(founded_at).await?) {
-            return Ok(spool);
+        let cut = &base.cut;
+        let gaps = repository.gaps(cut.founded_at).await?;
+        let mut snapshots = Vec::from_iter(base.groups.values().map(|group| &group.base.meta));
+        snapshots.retain(|meta| cut.is_logged(&gaps) && shares_log(meta, cut));
+        let mut spool = Self::new(options.folder, &snapshots)?;
+        let Some(oldest) = snapshots.iter().map(|meta| meta.created_at).min() else { return Ok(spool) };
+
+        let step_at = gaps.iter().filter(|gap| gap.hides(cut, options.until)).map(|gap| gap.from).min();
+        let is_of_earlier_release = snapshots.iter().any(|meta| meta.features < u32::from(codec::LEVEL_17));
+        let margin_ms =
+            if is_of_earlier_release && options.until == LATEST { MISPLACED_END_MS_MAX } else { LOG_SKEW_MS };
+        let mut span = DownloadSpan {
+            since: Millis(oldest.0.saturating_sub(margin_ms)),
+            until: step_at.unwrap_or(options.until),
+            has_gap: gaps.iter().any(|gap| !gap.is_clock_step && !gap.precedes(cut)),
+        };
+        spool.read(repository, cut.founded_at, span, observer).await?;
+        if spool.chains.values().any(|chain| chain.complete_at < span.until && chain.may_have_misplaced_runs(span)) {
+            span.since = Millis(oldest.0.saturating_sub(MISPLACED_MS_MAX));
+            spool = Self::new(options.folder, &snapshots)?;
+            spool.read(repository, cut.founded_at, span, observer).await?;
         }
-        for meta in base.groups.values().map(|group| &group.base.meta).filter(|meta| shares_log(meta, &base.cut)) {
-            let chain = RunChain::new(meta.index, meta.created_at, &mut spool.file).map_err(unusable)?;
-            spool.chains.insert(meta.partition, chain);
+        spool.finish(options.until, step_at);
+        Ok(spool)
+    }
+
+    /// Returns a spool with an empty chain for each snapshot.
+    fn new(folder: &Path, snapshots: &[&SnapshotMeta]) -> Result<Self, RestoreError> {
+        let unusable = |source| error::temporary_file(folder, source);
+        let mut file = RunFile { file: tempfile::tempfile_in(folder).map_err(unusable)?, bytes: 0 };
+        let mut chains = BTreeMap::new();
+        for meta in snapshots {
+            chains.insert(meta.partition, RunChain::new(meta.index, meta.created_at, &mut file).map_err(unusable)?);
         }
-        let oldest = spool.chains.values().map(|chain| chain.complete_at).min().unwrap_or(options.until);
-        let since = Millis(oldest.0.saturating_sub(LOG_SKEW_MS));
+        Ok(Self { folder: folder.to_owned(), file, chains, holes: BTreeMap::new() })
+    }
+
+    /// Reads segments until no chain is open.
+    async fn read(
+        &mut self,
+        repository: &Repository,
+        founded_at: u64,
+        span: DownloadSpan,
+        observer: &mut dyn ReplayObserver,
+    ) -> Result<(), RestoreError> {
         let mut progress = ReplayProgress { stage: ReplayStage::Downloading, done: 0, total: 0 };
-        'download: for hour in repository.log_hours(founded_at, since).await? {
+        for hour in repository.log_hours(founded_at, span.since).await? {
             let mut names = repository.segments(founded_at, hour).await?;
-            names.retain(|name| name.time >= since);
-            progress.total += names.iter().filter(|name| name.time <= options.until).count() as u64;
+            names.retain(|name| name.time.order >= span.since);
+            progress.total += names.iter().filter(|name| name.time.date <= span.until).count() as u64;
             let reads = stream::iter(names).map(|name| async move {
                 let segment = repository.segment(founded_at, &name).await;
                 (name.time, segment)
@@ -202,9 +292,9 @@ impl LogSpool {
             let mut reads = reads.buffered(DOWNLOADS_MAX);
             while let Some((time, segment)) = reads.next().await {
                 match segment {
-                    Ok(segment) => segment.runs.iter().try_for_each(|run| spool.add(run, time, options.until))?,
+                    Ok(segment) => segment.runs.iter().try_for_each(|run| self.add(run, time, span))?,
                     Err(error) if error.is_about_snapshot() => {
-                        for chain in spool.chains.values_mut().filter(|chain| chain.complete_at <= time) {
+                        for chain in self.chains.values_mut().filter(|chain| chain.complete_at <= time.order) {
                             chain.damage.get_or_insert_with(|| error.to_string());
                         }
                     }
@@ -212,25 +302,47 @@ impl LogSpool {
                 }
                 progress.done = progress.total.min(progress.done + 1);
                 observer.progress(progress);
-                if spool.chains.values().all(|chain| chain.complete_at > options.until || chain.is_broken(time)) {
-                    break 'download;
+                if !self.chains.values().any(|chain| chain.is_open(time.order, span)) {
+                    return Ok(());
                 }
             }
         }
-        for (partition, chain) in &spool.chains {
-            // A damaged segment at the end of the log leaves no unlinked run.
-            if chain.complete_at < options.until && (!chain.unlinked.is_empty() || chain.damage.is_some()) {
-                let hole = LogHole { partition: *partition, after: chain.complete_at, damage: chain.damage.clone() };
-                spool.holes.insert(*partition, hole);
-            }
-        }
-        Ok(spool)
+        Ok(())
     }
 
-    fn add(&mut self, run: &LogRun, uploaded_at: Millis, until: Millis) -> Result<(), RestoreError> {
-        let is_open = |chain: &&mut RunChain| chain.complete_at <= until && !chain.is_broken(uploaded_at);
-        let Some(chain) = self.chains.get_mut(&PartitionId(run.partition)).filter(is_open) else { return Ok(()) };
-        chain.add(run, uploaded_at, &mut self.file).map_err(|source| error::temporary_file(&self.folder, source).into())
+    fn add(&mut self, run: &LogRun, uploaded_at: SegmentTime, span: DownloadSpan) -> Result<(), RestoreError> {
+        let chain = self.chains.get_mut(&PartitionId(run.partition));
+        let Some(chain) = chain.filter(|chain| chain.is_open(uploaded_at.order, span)) else { return Ok(()) };
+        // The entry that begins a cut follows its snapshot. A run without it is older, but its clock may have been ahead.
+        if run.last <= chain.start {
+            return Ok(());
+        }
+        let added = chain.add(run, uploaded_at, span.until, &mut self.file);
+        added.map_err(|source| error::temporary_file(&self.folder, source).into())
+    }
+
+    /// Settles the reach of each chain, and notes its hole. `step_at` is the time of a clock's step over `until`.
+    fn finish(&mut self, until: Millis, step_at: Option<Millis>) {
+        let ends_with_last_run = until == LATEST && self.has_repeated_dates();
+        for (partition, chain) in &mut self.chains {
+            if ends_with_last_run {
+                chain.complete_at = chain.last_stated.unwrap_or(chain.complete_at);
+            }
+            if let Some(step_at) = step_at.filter(|time| *time <= chain.complete_at || chain.unlinked.is_empty()) {
+                chain.complete_at = chain.complete_at.min(step_at);
+                chain.ends_at_step = true;
+            }
+            let cause = chain.ends_at_step.then(|| CLOCK_STEPPED.to_owned()).or_else(|| chain.damage.clone());
+            // A damaged segment at the end of the log leaves no unlinked run.
+            if chain.complete_at < until && (!chain.unlinked.is_empty() || cause.is_some()) {
+                self.holes
+                    .insert(*partition, LogHole { partition: *partition, after: chain.complete_at, damage: cause });
+            }
+        }
+    }
+
+    pub(super) fn has_repeated_dates(&self) -> bool {
+        self.chains.values().any(|chain| chain.has_repeated_dates)
     }
 
     /// Returns the chains that limit the reach. The meta group counts only if it is alone, because no message ties the
@@ -276,7 +388,7 @@ mod tests {
     fn add(chain: &mut RunChain, after: u64, last: u64, file: &mut RunFile) {
         let mut run = LogRun::new(PartitionId(0), after, vec![SavedEntry::default(); (last - after) as usize]);
         run.complete_at = last;
-        chain.add(&run, Millis(last), file).unwrap();
+        chain.add(&run, Millis(last).into(), LATEST, file).unwrap();
     }
 
     #[test]
@@ -287,7 +399,8 @@ mod tests {
             add(&mut chain, after, last, &mut file);
         }
         assert_eq!((chain.end, chain.complete_at), (15, Millis(15)));
-        assert!(!chain.is_broken(Millis(32 + LOG_SKEW_MS)) && chain.is_broken(Millis(33 + LOG_SKEW_MS)));
+        let span = DownloadSpan { since: Millis(0), until: LATEST, has_gap: true };
+        assert!(!chain.is_broken(Millis(32 + LOG_SKEW_MS), span) && chain.is_broken(Millis(33 + LOG_SKEW_MS), span));
         add(&mut chain, 12, 20, &mut file);
         assert!(chain.unlinked.is_empty() && chain.complete_at == Millis(40));
         let runs = std::iter::from_fn(|| chain.take(&file).unwrap());

@@ -1,5 +1,6 @@
 //! The continuous log beside saved folders, damage and erasures. Entry `n` of each group is from second `n`.
 
+mod clocks;
 mod meta;
 
 use std::ops::RangeInclusive;

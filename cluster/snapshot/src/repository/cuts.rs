@@ -10,7 +10,7 @@ use std::{
 use abide_model::id::{Millis, PartitionId};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::{REQUESTS_MAX, Repository};
+use super::{LogGap, REQUESTS_MAX, Repository};
 use crate::{SnapshotError, SnapshotId};
 
 /// The moment that stands for the newest state.
@@ -46,6 +46,8 @@ pub struct WholeCut {
     pub created_at: Millis,
     /// The time of its newest snapshot.
     pub ended_at: Millis,
+    /// The latest time of the earlier whole cuts of its founding. It exceeds its own if a clock has stepped back.
+    pub(super) latest_date_before: Millis,
     /// See [`crate::SnapshotMeta::founded_at`].
     pub founded_at: u64,
     /// Its snapshot of each partition.
@@ -66,6 +68,8 @@ pub struct CutIndex {
     ends: BTreeMap<u64, CutEntry>,
     /// The cuts on which a restorable range begins. Empty if there are too few snapshots to thin them out.
     range_starts: BTreeSet<u64>,
+    /// The recorded steps of clocks. Empty while the times of the cuts ascend.
+    clock_steps: Vec<LogGap>,
 }
 
 impl CutIndex {
@@ -82,7 +86,13 @@ impl CutIndex {
             newest.entry(id.partition).and_modify(|newest| *newest = number.max(*newest)).or_insert(number);
         }
         let is_whole = |cut: &WholeCut| cut.snapshots.len() == partitions as usize;
-        let whole = Vec::from_iter(cuts.values().filter(|cut| is_whole(cut)).cloned());
+        let mut whole = Vec::from_iter(cuts.values().filter(|cut| is_whole(cut)).cloned());
+        let mut latest_dates: BTreeMap<u64, Millis> = BTreeMap::new();
+        for cut in &mut whole {
+            let latest = latest_dates.entry(cut.founded_at).or_default();
+            cut.latest_date_before = *latest;
+            *latest = cut.ended_at.max(*latest);
+        }
         let whole_number = whole.last().map_or(0, |cut| cut.number);
         // Another node may complete such a cut at any time, and then removes its part of `whole`.
         let may_become_whole = |cut: &&WholeCut| {
@@ -98,12 +108,17 @@ impl CutIndex {
         let mut ends: Vec<_> = entries.values().filter(|entry| cuts.get(&entry.cut).is_some_and(is_whole)).collect();
         ends.sort_by_key(|entry| entry.created_at);
         let ends = ends.into_iter().map(|entry| (entry.cut, *entry)).collect();
-        Self { partitions, whole, unneeded, entries, ends, range_starts: BTreeSet::new() }
+        Self { partitions, whole, unneeded, entries, ends, range_starts: BTreeSet::new(), clock_steps: Vec::new() }
     }
 
     /// Returns the time by which each whole cut was taken, oldest first.
     pub fn times(&self) -> impl Iterator<Item = Millis> {
-        self.ends.values().map(|end| end.created_at)
+        self.times_from(0)
+    }
+
+    /// Returns [`Self::times`] from the cut with the number `first` on.
+    pub fn times_from(&self, first: u64) -> impl Iterator<Item = Millis> {
+        self.ends.range(first..).map(|(_, end)| end.created_at)
     }
 
     /// Returns the time of the oldest readable snapshot of `partition`.
@@ -113,11 +128,16 @@ impl CutIndex {
     }
 
     /// Returns the whole cuts that were taken by `moment`, the closest first. After a wrong clock, the times of cuts have
-    /// another order than their numbers. Only [`LATEST`] goes by the numbers.
+    /// another order than their numbers. Only [`LATEST`] goes by the numbers. If a recorded step lets `moment` occur twice,
+    /// the cuts of its last occurrence come first.
     pub fn taken_by(&self, moment: Millis) -> impl Iterator<Item = &WholeCut> {
         let mut cuts = Vec::from_iter(self.whole.iter().filter(|cut| cut.ended_at <= moment));
         if moment != LATEST {
-            cuts.sort_by_key(|cut| cut.ended_at);
+            cuts.sort_by_key(|cut| {
+                let reaches_moment = !self.clock_steps.iter().any(|step| step.hides(cut, moment));
+                let earlier_steps = self.clock_steps.iter().filter(|step| step.precedes(cut)).count();
+                (reaches_moment, earlier_steps, cut.ended_at)
+            });
         }
         cuts.into_iter().rev()
     }
@@ -202,6 +222,11 @@ impl Repository {
         let mut index = CutIndex::new(self.cluster.partitions, &listed);
         if listed.len() > RECENT_SNAPSHOTS_MAX {
             index.range_starts = self.range_starts(&index.whole).await?;
+        }
+        if index.whole.iter().any(|cut| cut.ended_at < cut.latest_date_before) {
+            for founded_at in self.logs().await? {
+                index.clock_steps.extend(self.gaps(founded_at).await?.into_iter().filter(|gap| gap.is_clock_step));
+            }
         }
         self.cut_cache.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&index.entries);
         Ok(index)

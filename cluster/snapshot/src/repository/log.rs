@@ -4,52 +4,56 @@
 //! because committed entries are equal on all nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
-use bytes::Bytes;
 
-use super::{CutIndex, Repository, same};
+use super::collect::CLOCK_SKEW_MAX;
+use super::{CutIndex, LogGap, Repository, same};
 use crate::limits::SEGMENT_BYTES_MAX;
 use crate::store::list_all;
 use crate::{Depth, Segment, SnapshotError, envelope};
 
 /// Tolerated difference between the times in the names of segments and those of cuts, in ms.
 pub const LOG_SKEW_MS: u64 = 30_000;
+/// Dates that go back by more than this many ms show the step of a clock. The clocks of healthy nodes differ by less.
+pub const CLOCK_STEP_MS_MIN: u64 = 5_000;
 /// Time in ms for which a deposed leader may still upload.
 const FAILOVER_MS: u64 = 5_000;
 /// The search for a partition's last segment goes back this far, unless it must find one.
 pub const LOG_SEARCH_DEPTH: Duration = Duration::from_mins(10);
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 
+/// The two times in the name of a segment. They are equal unless a clock has stepped back or lags.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SegmentTime {
+    /// Orders the segments. It is at least the date of each earlier segment and cut, except in the uploads of releases
+    /// before 0.1.17.
+    pub order: Millis,
+    /// The time of day of the upload.
+    pub date: Millis,
+}
+
+impl SegmentTime {
+    /// Returns whether earlier uploads have later dates, so that this date may occur twice.
+    #[must_use]
+    pub fn is_repeated(self) -> bool {
+        self.order > self.date.plus(CLOCK_STEP_MS_MIN)
+    }
+}
+
+impl From<Millis> for SegmentTime {
+    fn from(date: Millis) -> Self {
+        Self { order: date, date }
+    }
+}
+
 /// A listed segment, not yet verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentName {
-    /// The time of its upload.
-    pub time: Millis,
+    pub time: SegmentTime,
     key: String,
-}
-
-/// A period that a log lacks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogGap {
-    /// Only the mark of the log's start has 0.
-    pub(super) from: Millis,
-    pub(super) until: Millis,
-}
-
-impl LogGap {
-    /// Marks the start of the log. Earlier cuts then have no log.
-    #[must_use]
-    pub fn start(time: Millis) -> Self {
-        Self { from: Millis(0), until: time }
-    }
-
-    /// Records lost entries. Earlier cuts keep their log, even if `from` is unknown.
-    #[must_use]
-    pub fn lost(from: Millis, until: Millis) -> Self {
-        Self { from: from.max(Millis(1)), until }
-    }
 }
 
 /// The last entry of one partition in a log.
@@ -62,11 +66,19 @@ pub struct LogEnd {
 
 impl Repository {
     /// Uploads a segment and returns its size in bytes. `unique` must differ between the uploads of one millisecond.
-    pub async fn put_segment(&self, segment: &Segment, now: Millis, unique: u64) -> Result<u64, SnapshotError> {
+    pub async fn put_segment(
+        &self,
+        segment: &Segment,
+        time: impl Into<SegmentTime>,
+        unique: u64,
+    ) -> Result<u64, SnapshotError> {
+        let SegmentTime { order, date } = time.into();
         let named = Segment { cluster_id: self.cluster.cluster_id.clone(), ..segment.clone() };
         let (stored, _) = envelope::seal_with(&named, envelope::fast_checksum);
         let bytes = stored.len() as u64;
-        let key = format!("{}{:013}-{unique:016x}", self.hour_folder(segment.founded_at, now.0 / HOUR_MS), now.0);
+        let folder = self.hour_folder(segment.founded_at, order.0 / HOUR_MS);
+        let suffix = if date == order { String::new() } else { format!("-{:013}", date.0) };
+        let key = format!("{folder}{:013}-{unique:016x}{suffix}", order.0);
         self.store.put(&key, stored).await?;
         Ok(bytes)
     }
@@ -91,21 +103,28 @@ impl Repository {
         let prefix = self.hour_folder(founded_at, hour);
         let objects = list_all(&*self.store, &prefix, Depth::Children).await?.objects;
         let names = objects.into_iter().filter_map(|object| {
-            let time = object.key.strip_prefix(&prefix)?.split_once('-')?.0.parse().ok()?;
-            Some(SegmentName { time: Millis(time), key: object.key })
+            let (order, rest) = object.key.strip_prefix(&prefix)?.split_once('-')?;
+            let date = rest.split_once('-').map_or(order, |(_, date)| date);
+            let time = SegmentTime { order: Millis(order.parse().ok()?), date: Millis(date.parse().ok()?) };
+            Some(SegmentName { time, key: object.key })
         });
         Ok(names.collect())
     }
 
-    /// Returns the time of the newest segment of any founding.
+    /// Returns the [order](SegmentTime::order) of the newest segment of any founding.
     pub async fn last_upload(&self) -> Result<Option<Millis>, SnapshotError> {
         let Some(founded_at) = self.logs().await?.pop_last() else { return Ok(None) };
+        Ok(self.last_segment(founded_at).await?.map(|time| time.order))
+    }
+
+    /// Returns the time of the newest segment of a log.
+    pub async fn last_segment(&self, founded_at: u64) -> Result<Option<SegmentTime>, SnapshotError> {
         let Some(hour) = self.log_hours(founded_at, Millis(0)).await?.pop() else { return Ok(None) };
         Ok(self.segments(founded_at, hour).await?.last().map(|name| name.time))
     }
 
     /// Returns the time of the oldest segment of a log.
-    pub(super) async fn first_upload(&self, founded_at: u64) -> Result<Option<Millis>, SnapshotError> {
+    pub(super) async fn first_segment(&self, founded_at: u64) -> Result<Option<SegmentTime>, SnapshotError> {
         for hour in self.log_hours(founded_at, Millis(0)).await? {
             if let Some(name) = self.segments(founded_at, hour).await?.first() {
                 return Ok(Some(name.time));
@@ -114,8 +133,8 @@ impl Repository {
         Ok(None)
     }
 
-    /// Returns a clone whose [`Self::log_ends`] skips the segments that are dated after `now`. A clock that was ahead has
-    /// named those, so they would hide the real end.
+    /// Returns a clone whose [`Self::log_ends`] takes only indexes from the segments that are dated after `now`. A clock
+    /// that was ahead has dated those, and an earlier release may have put later entries before them.
     #[must_use]
     pub fn seen_at(&self, now: Millis) -> Self {
         Self { latest_upload: now.plus(LOG_SKEW_MS), ..self.clone() }
@@ -130,15 +149,20 @@ impl Repository {
         depth: Duration,
     ) -> Result<BTreeMap<PartitionId, LogEnd>, SnapshotError> {
         let mut ends: BTreeMap<PartitionId, LogEnd> = BTreeMap::new();
+        // The date of the newest segment that states a time, for each partition.
+        let mut stated_at = BTreeMap::new();
         let mut found_at = None;
         let mut newest = None;
         for hour in self.log_hours(founded_at, Millis(0)).await?.into_iter().rev() {
-            for name in
-                self.segments(founded_at, hour).await?.iter().rev().filter(|name| name.time <= self.latest_upload)
-            {
+            for name in self.segments(founded_at, hour).await?.iter().rev() {
+                let SegmentTime { order, date } = name.time;
+                let has_passed = date <= self.latest_upload;
+                if !has_passed && ends.len() == wanted.len() {
+                    continue;
+                }
                 // The upload of a deposed leader may be slightly later than that of its successor.
-                if found_at.is_some_and(|found_at| name.time.plus(FAILOVER_MS) < found_at)
-                    || name.time + depth < *newest.get_or_insert(name.time)
+                if found_at.is_some_and(|found_at| order.plus(FAILOVER_MS) < found_at)
+                    || (has_passed && order + depth < *newest.get_or_insert(order))
                 {
                     return Ok(ends);
                 }
@@ -149,31 +173,18 @@ impl Repository {
                 for run in runs.iter().filter(|run| wanted.contains(&PartitionId(run.partition))) {
                     let end = ends.entry(PartitionId(run.partition)).or_default();
                     end.index = end.index.max(run.last);
-                    end.complete_at = end.complete_at.max(Millis(run.complete_at));
+                    let states_time = has_passed && run.complete_at > 0;
+                    if states_time && date <= stated_at.entry(run.partition).or_insert(date).plus(CLOCK_STEP_MS_MIN) {
+                        end.complete_at = end.complete_at.max(Millis(run.complete_at));
+                    }
                 }
                 // The uploads of a node without a quorum state no time.
-                if ends.len() == wanted.len() && ends.values().all(|end| end.complete_at.0 > 0) {
-                    found_at.get_or_insert(name.time);
+                if stated_at.len() == wanted.len() {
+                    found_at.get_or_insert(order);
                 }
             }
         }
         Ok(ends)
-    }
-
-    /// Records a gap. The name of the object is its only content, so a listing reads all gaps.
-    pub async fn put_gap(&self, founded_at: u64, gap: LogGap) -> Result<(), SnapshotError> {
-        self.store.put(&self.gap_key(founded_at, gap), Bytes::from_static(b"gap")).await?;
-        Ok(())
-    }
-
-    pub async fn gaps(&self, founded_at: u64) -> Result<Vec<LogGap>, SnapshotError> {
-        let prefix = format!("{}gaps/", self.log_folder(founded_at));
-        let objects = list_all(&*self.store, &prefix, Depth::Children).await?.objects;
-        let gaps = objects.iter().filter_map(|object| {
-            let (from, until) = object.key.strip_prefix(&prefix)?.split_once('-')?;
-            Some(LogGap { from: Millis(from.parse().ok()?), until: Millis(until.parse().ok()?) })
-        });
-        Ok(gaps.collect())
     }
 
     /// Lists the foundings that have a log.
@@ -188,32 +199,56 @@ impl Repository {
     pub async fn collect_log(&self, cuts: &CutIndex, age: Duration, now: Millis) -> Result<(), SnapshotError> {
         let Some(newest) = cuts.whole() else { return Ok(()) };
         let since = (now - age).min(newest.created_at);
-        let start = LogGap::start(since);
+        let kept = since..=now + CLOCK_SKEW_MAX;
+        let first_cut = cuts.all_whole().iter().find(|cut| kept.contains(&cut.created_at)).unwrap_or(newest);
+        let start = LogGap::start(since).after_cut(first_cut.number - 1);
         for founded_at in self.logs().await? {
             // The removal may take long, and must spare the marks that nodes write meanwhile.
             let mut gaps = self.gaps(founded_at).await?;
-            let mut has_segments = false;
-            for hour in self.log_hours(founded_at, Millis(0)).await? {
-                let names = self.segments(founded_at, hour).await?;
-                let count = names.partition_point(|name| name.time.plus(LOG_SKEW_MS) < since);
-                has_segments = count < names.len();
+            let hours = self.log_hours(founded_at, Millis(0)).await?;
+            let expired = self.find_expired(founded_at, &hours, &kept).await?;
+            if let Some(last) = &expired.last {
                 // The new start comes first, so that no listed range lacks a segment.
-                if count > 0 && !gaps.contains(&start) {
-                    self.put_gap(founded_at, start).await?;
-                    gaps.push(start);
+                self.put_gap(founded_at, start).await?;
+                for hour in hours.into_iter().take_while(|hour| *hour <= last.time.order.0 / HOUR_MS) {
+                    let keys = self.segments(founded_at, hour).await?.into_iter().map(|name| name.key);
+                    self.delete(keys.filter(|key| *key <= last.key).collect()).await?;
                 }
-                self.delete(names.into_iter().take(count).map(|name| name.key).collect()).await?;
-                if has_segments {
-                    break;
-                }
+                let start_key = self.gap_key(founded_at, start);
+                gaps.retain(|gap| self.gap_key(founded_at, *gap) != start_key);
+                gaps.push(start);
             }
-            if has_segments || (!age.is_zero() && founded_at >= newest.founded_at) {
+            if expired.has_more || (!age.is_zero() && founded_at >= newest.founded_at) {
                 let has_moved = gaps.contains(&start);
-                gaps.retain(|gap| has_moved && gap.until < since);
+                let is_earlier = |gap: &LogGap| gap.cut.map_or(gap.until < since, |cut| cut < first_cut.number);
+                gaps.retain(|gap| has_moved && *gap != start && is_earlier(gap));
             }
             self.delete(gaps.into_iter().map(|gap| self.gap_key(founded_at, gap)).collect()).await?;
         }
         Ok(())
+    }
+
+    /// Finds the last old segment before the first one with a `kept` date. The date of a clock that was far ahead or
+    /// behind thus neither stops the removal nor extends it.
+    async fn find_expired(
+        &self,
+        founded_at: u64,
+        hours: &[u64],
+        kept: &RangeInclusive<Millis>,
+    ) -> Result<ExpiredSegments, SnapshotError> {
+        let mut expired = ExpiredSegments::default();
+        for hour in hours {
+            for name in self.segments(founded_at, *hour).await? {
+                let date = name.time.date;
+                expired.has_more = date.plus(LOG_SKEW_MS) >= *kept.start();
+                if !expired.has_more {
+                    expired.last = Some(name);
+                } else if date <= *kept.end() {
+                    return Ok(expired);
+                }
+            }
+        }
+        Ok(expired)
     }
 
     async fn numbered_folders(&self, prefix: &str) -> Result<BTreeSet<u64>, SnapshotError> {
@@ -221,15 +256,19 @@ impl Repository {
         Ok(folders.iter().filter_map(|name| name.parse().ok()).collect())
     }
 
-    fn log_folder(&self, founded_at: u64) -> String {
+    pub(super) fn log_folder(&self, founded_at: u64) -> String {
         format!("{}/log/{founded_at:013}/", self.cluster.cluster_id)
     }
 
     fn hour_folder(&self, founded_at: u64, hour: u64) -> String {
         format!("{}{hour:07}/", self.log_folder(founded_at))
     }
+}
 
-    fn gap_key(&self, founded_at: u64, gap: LogGap) -> String {
-        format!("{}gaps/{:013}-{:013}", self.log_folder(founded_at), gap.from.0, gap.until.0)
-    }
+/// The part of a log that a collection removes.
+#[derive(Default)]
+struct ExpiredSegments {
+    last: Option<SegmentName>,
+    /// Whether other segments follow.
+    has_more: bool,
 }

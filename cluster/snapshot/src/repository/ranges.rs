@@ -18,6 +18,8 @@ const UPLOAD_DELAY_MAX: Duration = Duration::from_secs(5);
 pub struct LogRange {
     /// Names the log; see [`crate::SnapshotMeta::founded_at`].
     pub founded_at: u64,
+    /// The number of the cut on which it begins.
+    pub first_cut: u64,
     pub from: Millis,
     pub until: Millis,
     /// Whether the range reaches the end of its log, so that further uploads extend it.
@@ -28,14 +30,13 @@ impl WholeCut {
     /// Returns whether the log with these `gaps` had started when the cut was taken, and has kept that part.
     #[must_use]
     pub fn is_logged(&self, gaps: &[LogGap]) -> bool {
-        let is_earlier = |gap: &LogGap| gap.until <= self.created_at;
-        gaps.iter().any(is_earlier) && gaps.iter().all(|gap| gap.from.0 > 0 || is_earlier(gap))
+        gaps.iter().any(|gap| gap.precedes(self)) && gaps.iter().all(|gap| !gap.is_start() || gap.precedes(self))
     }
 
     /// Returns whether the log with these `gaps` is unbroken from the cut on.
     #[must_use]
     pub fn has_whole_log(&self, gaps: &[LogGap]) -> bool {
-        !gaps.is_empty() && gaps.iter().all(|gap| gap.until <= self.created_at)
+        !gaps.is_empty() && gaps.iter().all(|gap| gap.precedes(self))
     }
 }
 
@@ -44,31 +45,47 @@ impl Repository {
     pub async fn log_ranges(&self, cuts: &CutIndex) -> Result<Vec<LogRange>, SnapshotError> {
         let mut all = Vec::new();
         for founded_at in self.logs().await? {
-            let own = cuts.all_whole().iter().filter(|cut| cut.founded_at == founded_at);
-            let last_cut_at = own.clone().map(|cut| cut.ended_at).max().unwrap_or_default();
-            let mut ranges = ranges(own, &self.gaps(founded_at).await?);
-            if let Some(open) = ranges.last_mut().filter(|range| range.is_open) {
-                // In a young range, a partition without a time has not begun its log.
-                let is_young = last_cut_at <= open.from + LOG_START_SPREAD;
-                let fallback = if is_young { open.from } else { last_cut_at };
-                open.until = open.from.max(self.horizon(founded_at).await?.unwrap_or(fallback));
-            }
-            all.extend(ranges);
+            let own = cuts_of(cuts.all_whole(), founded_at);
+            all.extend(self.ranges_of(&own, &self.gaps(founded_at).await?).await?);
         }
         Ok(all)
+    }
+
+    /// Returns the ranges of one log, given its `cuts` and `gaps`.
+    async fn ranges_of(&self, cuts: &[&WholeCut], gaps: &[LogGap]) -> Result<Vec<LogRange>, SnapshotError> {
+        let mut ranges = ranges(cuts, gaps);
+        if let Some(open) = ranges.last_mut().filter(|range| range.is_open)
+            && let Some(first) = cuts.iter().find(|cut| cut.number == open.first_cut)
+            && let Some(last) = cuts.last()
+        {
+            // In a young range, a partition without a time has not begun its log.
+            let is_young = last.ended_at <= open.from + LOG_START_SPREAD;
+            let fallback = if is_young { open.from } else { last.ended_at };
+            open.until = open.from.max(self.horizon(first).await?.unwrap_or(fallback));
+        }
+        Ok(ranges)
     }
 
     /// Returns [`Self::log_ranges`] without the cuts that precede all segments, as after a lifecycle rule.
     pub async fn unexpired_ranges(&self, cuts: &CutIndex) -> Result<Vec<LogRange>, SnapshotError> {
         let newest_cut_at = cuts.whole().map(|cut| cut.ended_at).unwrap_or_default();
         let mut unexpired = Vec::new();
-        for range in self.log_ranges(cuts).await? {
-            let first_upload = self.first_upload(range.founded_at).await?.unwrap_or(newest_cut_at);
-            let earliest = range.from.max(first_upload - UPLOAD_DELAY_MAX);
-            let own = cuts.all_whole().iter().filter(|cut| cut.founded_at == range.founded_at);
-            let from = own.map(|cut| cut.ended_at).filter(|time| *time >= earliest).min();
-            if let Some(from) = from.filter(|from| range.is_open || *from < range.until) {
-                unexpired.push(LogRange { from, until: range.until.max(from), ..range });
+        for founded_at in self.logs().await? {
+            let own = cuts_of(cuts.all_whole(), founded_at);
+            let gaps = self.gaps(founded_at).await?;
+            let first = self.first_segment(founded_at).await?.unwrap_or(newest_cut_at.into());
+            let has_log = |cut: &WholeCut| {
+                let is_after_first = |gap: &LogGap| gap.is_clock_step && first.order <= gap.until;
+                let follows_step = gaps.iter().any(|gap| is_after_first(gap) && gap.precedes(cut));
+                follows_step || cut.ended_at.max(cut.latest_date_before) + UPLOAD_DELAY_MAX >= first.date
+            };
+            for range in self.ranges_of(&own, &gaps).await? {
+                let is_in_range = |cut: &WholeCut| cut.number >= range.first_cut && cut.ended_at >= range.from;
+                let first_cut = own.iter().find(|cut| is_in_range(cut) && has_log(cut));
+                if let Some(cut) = first_cut.filter(|cut| range.is_open || cut.ended_at < range.until) {
+                    let from = cut.ended_at;
+                    unexpired.push(LogRange { first_cut: cut.number, from, until: range.until.max(from), ..range });
+                }
             }
         }
         Ok(unexpired)
@@ -78,36 +95,65 @@ impl Repository {
     pub(super) async fn range_starts(&self, whole: &[WholeCut]) -> Result<BTreeSet<u64>, SnapshotError> {
         let mut starts = BTreeSet::new();
         for founded_at in self.logs().await? {
-            let own = whole.iter().filter(|cut| cut.founded_at == founded_at);
-            let ranges = ranges(own.clone(), &self.gaps(founded_at).await?);
-            starts
-                .extend(own.filter(|cut| ranges.iter().any(|range| range.from == cut.ended_at)).map(|cut| cut.number));
+            let ranges = ranges(&cuts_of(whole, founded_at), &self.gaps(founded_at).await?);
+            starts.extend(ranges.iter().map(|range| range.first_cut));
         }
         Ok(starts)
     }
 
-    /// Returns the time through which the log has all partitions, or `None` if one has not stated a time lately.
-    async fn horizon(&self, founded_at: u64) -> Result<Option<Millis>, SnapshotError> {
+    /// Returns the time through which the log has all partitions, or `None` if one has not stated a time lately. A time
+    /// from before `cut` does not count, because the clock may have stepped since.
+    async fn horizon(&self, cut: &WholeCut) -> Result<Option<Millis>, SnapshotError> {
         let partitions = Vec::from_iter((0..self.cluster.partitions).map(PartitionId));
-        let ends = self.log_ends(founded_at, &partitions, LOG_SEARCH_DEPTH).await?;
-        let times = partitions.iter().map(|id| ends.get(id).map_or(Millis(0), |end| end.complete_at));
+        let ends = self.log_ends(cut.founded_at, &partitions, LOG_SEARCH_DEPTH).await?;
+        let times = cut.snapshots.values().map(|id| {
+            let end = ends.get(&id.partition).filter(|end| end.index > id.index);
+            end.map_or(Millis(0), |end| end.complete_at)
+        });
         Ok(times.min().filter(|time| time.0 > 0))
     }
 }
 
-/// Returns the ranges of one log. An open range ends at its start.
-fn ranges<'a>(cuts: impl Iterator<Item = &'a WholeCut>, gaps: &[LogGap]) -> Vec<LogRange> {
+fn cuts_of(whole: &[WholeCut], founded_at: u64) -> Vec<&WholeCut> {
+    whole.iter().filter(|cut| cut.founded_at == founded_at).collect()
+}
+
+/// Returns the ranges of one log, ordered by time. An open range ends at its start.
+fn ranges(cuts: &[&WholeCut], gaps: &[LogGap]) -> Vec<LogRange> {
     let mut ranges: Vec<LogRange> = Vec::new();
-    for cut in cuts.filter(|cut| cut.is_logged(gaps)) {
+    let mut last_end = None;
+    for cut in cuts.iter().filter(|cut| cut.is_logged(gaps)) {
         let from = cut.ended_at;
-        let end = gaps.iter().filter(|gap| gap.until > cut.created_at).map(|gap| gap.from).min();
-        let is_covered = ranges.last().is_some_and(|last| last.is_open || last.until >= from);
-        if !is_covered && end.is_none_or(|end| end > from) {
-            let until = end.unwrap_or(from);
-            ranges.push(LogRange { founded_at: cut.founded_at, from, until, is_open: end.is_none() });
+        let end = gaps.iter().filter(|gap| !gap.precedes(cut)).map(|gap| end_at_gap(cut, gap, cuts)).min();
+        if last_end == Some(end) || end.is_some_and(|end| end <= from) {
+            continue;
         }
+        last_end = Some(end);
+        // After a clock has stepped back, a restore prefers the later cuts.
+        ranges.retain(|earlier| earlier.from < from || end.is_some_and(|end| earlier.from >= end));
+        for earlier in ranges.iter_mut().filter(|earlier| earlier.from < from) {
+            earlier.until = earlier.until.min(from);
+        }
+        let until = end.unwrap_or(from);
+        ranges.push(LogRange {
+            founded_at: cut.founded_at,
+            first_cut: cut.number,
+            from,
+            until,
+            is_open: end.is_none(),
+        });
     }
+    ranges.sort_by_key(|range| range.from);
     ranges
+}
+
+/// Returns the last moment that `cut` restores before a later `gap`.
+fn end_at_gap(cut: &WholeCut, gap: &LogGap, cuts: &[&WholeCut]) -> Millis {
+    if !gap.is_clock_step || gap.begins_after(cut) {
+        return gap.from;
+    }
+    // The clock has stepped back beyond this cut. The cuts before the step show how far it had run.
+    cuts.iter().filter(|other| !gap.precedes(other)).map(|other| other.created_at).fold(gap.from, Millis::max)
 }
 
 #[cfg(test)]
@@ -118,8 +164,12 @@ mod tests {
     fn listed(gaps: &[(u64, u64)]) -> Vec<(u64, Option<u64>)> {
         let cut = |time| WholeCut { created_at: Millis(time), ended_at: Millis(time + 1), ..WholeCut::default() };
         let cuts = Vec::from_iter((10..=100).step_by(10).map(cut));
-        let gaps = Vec::from_iter(gaps.iter().map(|gap| LogGap { from: Millis(gap.0), until: Millis(gap.1) }));
-        let ranges = ranges(cuts.iter(), &gaps);
+        let gaps = Vec::from_iter(gaps.iter().map(|gap| LogGap {
+            from: Millis(gap.0),
+            until: Millis(gap.1),
+            ..LogGap::default()
+        }));
+        let ranges = ranges(&Vec::from_iter(&cuts), &gaps);
         ranges.iter().map(|range| (range.from.0, (!range.is_open).then_some(range.until.0))).collect()
     }
 

@@ -19,7 +19,7 @@ use crate::scenario::Scenario;
 const DELAY_MS_MAX: u64 = 1_500;
 const OUTAGE_MS_MAX: u64 = 6_000;
 
-pub(super) struct SharedStore {
+pub(crate) struct SharedStore {
     memory: MemoryStore,
     monitor: Arc<Monitor>,
     loses_erasures: bool,
@@ -44,7 +44,7 @@ struct StoreConnection {
 }
 
 impl SharedStore {
-    pub(super) fn new(scenario: Scenario, monitor: Arc<Monitor>) -> Arc<Self> {
+    pub(crate) fn new(scenario: Scenario, monitor: Arc<Monitor>) -> Arc<Self> {
         let mut rng = Rng::stream(scenario.seed, "log store");
         let mut class = |most: u64| if rng.chance(5_000) { rng.range(1, most) } else { 0 };
         let faults = ConnectionFaults {
@@ -60,12 +60,12 @@ impl SharedStore {
         Arc::new(Self { memory: MemoryStore::new(), monitor, loses_erasures, faults: Mutex::new(faults) })
     }
 
-    pub(super) fn connect(self: &Arc<Self>, place: usize) -> Arc<dyn ObjectStore> {
+    pub(crate) fn connect(self: &Arc<Self>, place: usize) -> Arc<dyn ObjectStore> {
         Arc::new(RetryingStore::new(Arc::new(StoreConnection { store: self.clone(), place }), RETRY))
     }
 
     /// Returns the objects that would remain if all nodes were lost now.
-    pub(super) fn copy(&self) -> MemoryStore {
+    pub(crate) fn copy(&self) -> MemoryStore {
         let copy = MemoryStore::new();
         for key in self.memory.keys() {
             copy.overwrite(&key, self.memory.content(&key).expect("the key is listed"));

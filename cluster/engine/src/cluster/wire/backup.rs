@@ -49,6 +49,24 @@ pub struct BackupStatus {
     /// The node's `snapshot.window` in ms.
     #[prost(uint64, tag = "17")]
     pub configured_window_ms: u64,
+    /// The lowest [`abide_snapshot::SegmentTime::order`] for the next segment of any node.
+    #[prost(uint64, tag = "18")]
+    pub segment_order: u64,
+    /// The number of the newest whole cut when `log_ranges` were listed.
+    #[prost(uint64, tag = "19")]
+    pub listed_cut: u64,
+    /// The last gap that this process has found, which may not be in the store yet.
+    #[prost(message, optional, tag = "20")]
+    pub last_gap: Option<GapStatus>,
+}
+
+/// See [`abide_snapshot::LogGap`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct GapStatus {
+    #[prost(uint64, tag = "1")]
+    pub from: u64,
+    #[prost(uint64, tag = "2")]
+    pub cut: u64,
 }
 
 /// The uploads that belong to one cut.
