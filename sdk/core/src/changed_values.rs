@@ -18,7 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::json::dropped::dropped_members;
-use crate::json::{ComparedParts, Composition, Scan, is_same};
+use crate::json::{ComparedParts, Composition, ErasedValue, Scan, is_same};
 use crate::shape::{BufferedParts, Shape, shape_of};
 use crate::{panics, polling};
 
@@ -52,26 +52,9 @@ pub(crate) fn buffered_parts(trace: fn() -> Shape) -> Rc<BufferedParts> {
     })
 }
 
-/// Erases a value's type, so that all types share the code of the comparison.
-trait ComparedValue {
-    fn json(&self) -> Option<String>;
-
-    fn scan(&self, untagged_types: &[&'static str]) -> Scan;
-}
-
-impl<T: Serialize> ComparedValue for T {
-    fn json(&self) -> Option<String> {
-        serde_json::to_string(self).ok()
-    }
-
-    fn scan(&self, untagged_types: &[&'static str]) -> Scan {
-        Scan::for_comparison(self, untagged_types)
-    }
-}
-
 /// A value as it is written, and its copy as it loads.
 pub struct ValuePair<'a> {
-    values: [&'a dyn ComparedValue; 2],
+    values: [&'a dyn ErasedValue; 2],
     /// Only `Debug` names a nested variant of an untagged enum.
     debug: Option<[&'a dyn Debug; 2]>,
     has_same_discriminant: bool,
@@ -88,9 +71,13 @@ struct Side {
 
 impl<'a> ValuePair<'a> {
     pub(crate) fn new<T: Serialize + DeserializeOwned>([written, read]: [&'a T; 2], as_debug: AsDebug<T>) -> Self {
+        let mut debug = None;
+        if let Some(as_debug) = as_debug {
+            debug = Some([as_debug(written), as_debug(read)]);
+        }
         Self {
             values: [written, read],
-            debug: as_debug.map(|as_debug| [as_debug(written), as_debug(read)]),
+            debug,
             has_same_discriminant: discriminant(written) == discriminant(read),
             rust_type: type_name::<T>(),
             trace: shape_of::<T>,
@@ -130,14 +117,15 @@ impl<'a> ValuePair<'a> {
 
     fn sides(&self) -> Option<[Side; 2]> {
         let [written, read] = self.values.map(|value| {
-            let scan = value.scan(&[]);
-            Some(Side { json: value.json()?, composition: scan.composition, parts: *scan.compared? })
+            let scan = Scan::for_comparison(value, &[]);
+            Some(Side { json: value.json().ok()?, composition: scan.composition, parts: *scan.compared? })
         });
         Some([written?, read?])
     }
 
     fn has_other_content(&self, untagged_types: &[&'static str]) -> bool {
-        let [written, read] = self.values.map(|value| value.scan(untagged_types).compared.unwrap_or_default());
+        let [written, read] =
+            self.values.map(|value| Scan::for_comparison(value, untagged_types).compared.unwrap_or_default());
         // A decoder may remove elements on purpose, which changes the count.
         written.untagged_count == read.untagged_count && written.untagged_digest != read.untagged_digest
     }

@@ -303,7 +303,7 @@ pub trait HandlerError: Serialize + DeserializeOwned + fmt::Display {
     /// Rebuilds a handler's error from its code, message and JSON. Returns `None` if the error has another type.
     fn received(code: u16, message: &str, json: &str) -> Option<Self> {
         let _ = (code, message);
-        serde_json::from_str(json).ok()
+        serde_json::from_slice(json.as_bytes()).ok()
     }
 
     /// Returns the [`Terminal`] that a derived error passes on.
@@ -342,7 +342,7 @@ pub trait HandlerError: Serialize + DeserializeOwned + fmt::Display {
     /// Reads the result of `__to_exact`.
     #[doc(hidden)]
     fn __from_exact(exact: &str) -> serde_json::Result<Self> {
-        serde_json::from_str(exact)
+        serde_json::from_slice(exact.as_bytes())
     }
 
     /// Returns whether both errors, and the errors that they wrap, are the same variant.

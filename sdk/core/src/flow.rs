@@ -11,6 +11,7 @@ mod removal;
 mod request;
 mod shield;
 mod step;
+mod step_runner;
 mod streaming;
 #[cfg(feature = "sqlx")]
 mod transact;

@@ -39,8 +39,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::fields::{Fields, StateError};
-use crate::json::marked::{Author, MarkReader};
-use crate::json::marks::has_marks;
 
 /// The bounds on an object's struct: it converts to and from stored fields, and has a default value.
 #[diagnostic::on_unimplemented(
@@ -73,13 +71,15 @@ pub fn encode_fields<S: Serialize>(state: &S) -> Result<Fields, StateError> {
 /// # Errors
 /// [`StateError`] naming the field that does not fit.
 pub fn decode_fields<S: DeserializeOwned>(fields: &Fields) -> Result<S, StateError> {
-    let decode = |marks: Option<&MarkReader>| S::deserialize(decode::FieldsDeserializer { fields, marks });
-    if fields.values().any(|json| has_marks(json))
-        && let Some(state) = MarkReader::run(Author::Any, |marks| decode(Some(marks)))
-    {
-        return Ok(state);
+    let mut state = None;
+    decode::with_marks(fields, &mut |deserializer| {
+        state = S::deserialize(deserializer).ok();
+        state.is_some()
+    });
+    match state {
+        Some(state) => Ok(state),
+        None => S::deserialize(decode::FieldsDeserializer { fields, marks: None }).map_err(StateError::new::<S>),
     }
-    decode(None).map_err(StateError::new::<S>)
 }
 
 #[derive(Debug)]

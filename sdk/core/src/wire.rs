@@ -2,6 +2,7 @@
 
 use std::any::{TypeId, type_name};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,11 +14,13 @@ use crate::decoding::{record_losses, undecoded};
 use crate::json::losses::recode_losses;
 use crate::json::marked::{self, Author};
 use crate::json::marks::Mark;
-use crate::json::{Recode, Scan, Sets, ValueType, ignored_members, may_serialize_again, read_back, recode};
+use crate::json::{
+    ErasedValue, Recode, Scan, Sets, ValueType, ignored_members, may_serialize_again, read_back, recode,
+};
 use crate::proof::TypeProof;
 use crate::random_defaults::suspects;
 use crate::redact::without_value;
-use crate::shape::shape_of;
+use crate::shape::{Shape, shape_of};
 use crate::{panics, polling};
 
 /// Most levels of lists and objects that `serde_json` decodes.
@@ -39,9 +42,23 @@ pub(crate) struct Encoded {
     pub(crate) sets: Option<Sets>,
 }
 
+/// The uses of one type's `Deserialize`.
+struct Decoder {
+    recode: Recode,
+    proof: fn() -> Rc<TypeProof>,
+    error: fn(&str) -> Option<serde_json::Error>,
+}
+
+/// [`Encoded::compare`] for one value.
+type Comparison<'a> = &'a dyn Fn(&mut Encoded, &str, &Scan) -> serde_json::Result<Option<String>>;
+
 impl Encoded {
     /// Encodes `value` and checks its numbers and its depth.
     pub(crate) fn new<T: Serialize>(value: &T) -> Result<Self, String> {
+        Self::of(value)
+    }
+
+    fn of(value: &dyn ErasedValue) -> Result<Self, String> {
         let json = to_json(value)?;
         let needs_scan = polling::is_replaying() || json.contains("null");
         let scan = if needs_scan { scan(value, &json, None).unwrap_or_default() } else { Scan::default() };
@@ -61,17 +78,22 @@ impl Encoded {
         value: &T,
         as_debug: AsDebug<T>,
     ) -> Result<Self, String> {
+        let decoder = Decoder { recode: recode::<T>, proof: TypeProof::of::<T>, error: decoding_error::<T> };
+        Self::verify(value, &decoder, &|encoded, json, scan| encoded.compare(value, json, scan, as_debug))
+    }
+
+    fn verify(value: &dyn ErasedValue, decoder: &Decoder, compare: Comparison<'_>) -> Result<Self, String> {
         let json = to_json(value)?;
         // A `Serialize` that consumes its value may panic in a second pass, which leaves nothing to compare.
-        let decode_only = || serde_json::from_slice::<T>(json.as_bytes()).err().map(decoding_loss);
-        let Some(scan) = scan(value, &json, Some(recode::<T>)) else {
+        let decode_only = || (decoder.error)(&json).map(decoding_loss);
+        let Some(scan) = scan(value, &json, Some(decoder.recode)) else {
             return Ok(Self { loss: decode_only(), bytes: json.into(), ..Self::default() });
         };
         let mut encoded =
             Self { loss: scan.lost_number(), has_lost_number: scan.non_finite.count > 0, ..Self::default() };
         let mut marked = None;
-        if encoded.loss.is_none() && !TypeProof::of::<T>().covers(&scan.composition) {
-            match catch_unwind(AssertUnwindSafe(|| encoded.compare(value, &json, &scan, as_debug))) {
+        if encoded.loss.is_none() && !(decoder.proof)().covers(&scan.composition) {
+            match catch_unwind(AssertUnwindSafe(|| compare(&mut encoded, &json, &scan))) {
                 Ok(Ok(with_marks)) => marked = with_marks,
                 Ok(Err(error)) => encoded.loss = Some(decoding_loss(error)),
                 Err(_) => encoded.loss = decode_only(),
@@ -90,22 +112,29 @@ impl Encoded {
     ) -> serde_json::Result<Option<String>> {
         let (mut copy, is_changed) = read_back(value, json)?;
         self.is_changed = is_changed;
-        let needs_marks = scan.null_somes > 0 && Scan::of(&copy, false).null_somes < scan.null_somes;
-        let marked = needs_marks.then(|| with_marks(value, json, scan, false)).flatten();
+        let marked = with_needed_marks(value, &copy, json, scan);
         if let Some(marked) = &marked {
             copy = marked::from_slice(marked.as_bytes(), Author::Any)?;
         }
         if is_changed || as_debug.is_some() {
-            self.loss = ValuePair::new([value, &copy], as_debug).change(is_changed);
-            self.has_hidden_loss = self.loss.is_some() && !is_changed;
+            self.note_change(&ValuePair::new([value, &copy], as_debug));
         }
         Ok(marked)
+    }
+
+    fn note_change(&mut self, values: &ValuePair<'_>) {
+        self.loss = values.change(self.is_changed);
+        self.has_hidden_loss = self.loss.is_some() && !self.is_changed;
     }
 
     /// Returns the bytes, unless they would not load.
     pub(crate) fn lossless(self) -> Result<Bytes, String> {
         self.loss.map_or(Ok(self.bytes), Err)
     }
+}
+
+fn decoding_error<T: DeserializeOwned>(json: &str) -> Option<serde_json::Error> {
+    serde_json::from_slice::<T>(json.as_bytes()).err()
 }
 
 fn decoding_loss(error: serde_json::Error) -> String {
@@ -128,18 +157,24 @@ fn excess_depth(json: &str) -> Option<String> {
     Some(format!("the value cannot be read back: it is nested deeper than {DEPTH_MAX} levels"))
 }
 
-fn to_json<T: Serialize>(value: &T) -> Result<String, String> {
-    serde_json::to_string(value).map_err(|error| error.to_string())
+fn to_json(value: &dyn ErasedValue) -> Result<String, String> {
+    value.json().map_err(|error| error.to_string())
 }
 
 #[cold]
-fn with_marks<T: Serialize>(value: &T, json: &str, scan: &Scan, with_numbers: bool) -> Option<String> {
-    scan.marks.apply(json, with_numbers, &|| serde_json::to_string(value).ok())
+fn with_marks(value: &dyn ErasedValue, json: &str, scan: &Scan, with_numbers: bool) -> Option<String> {
+    scan.marks.apply(json, with_numbers, &|| value.json().ok())
+}
+
+/// Returns `json` with marks if `copy`, which has loaded without them, lacks a `Some` of `value`.
+fn with_needed_marks(value: &dyn ErasedValue, copy: &dyn ErasedValue, json: &str, scan: &Scan) -> Option<String> {
+    let needs_marks = scan.null_somes > 0 && Scan::of(copy, false).null_somes < scan.null_somes;
+    needs_marks.then(|| with_marks(value, json, scan, false))?
 }
 
 /// Serializes `value` again, or returns `None` if the first pass has consumed it. `recode` is present if `T` can be
 /// decoded. In a build that aborts, the scan is empty unless `json` may contain NaN, or a set that a replay compares.
-fn scan<T: Serialize>(value: &T, json: &str, recode: Option<Recode>) -> Option<Scan> {
+fn scan(value: &dyn ErasedValue, json: &str, recode: Option<Recode>) -> Option<Scan> {
     let is_replaying = polling::is_replaying();
     let second_pass = || {
         if is_replaying {
@@ -184,19 +219,32 @@ pub(crate) fn encode_result<T: Serialize + 'static>(value: &T, check: Option<Res
     if TypeId::of::<T>() == TypeId::of::<()>() {
         return Ok(Bytes::new());
     }
-    let mut json = to_json(value)?;
-    if panics::can_be_caught() && json.contains("null") {
-        // A `Serialize` that consumes an iterator may panic in this second pass.
-        let marked = catch_unwind(AssertUnwindSafe(|| {
-            let scan = Scan::of(value, false);
-            (scan.null_somes + scan.non_finite.count > 0).then(|| with_marks(value, &json, &scan, true))?
-        }));
-        json = marked.ok().flatten().unwrap_or(json);
-    }
-    if check.is_some_and(|check| !is_simple::<T>() && (check.is_other_variant)(value, &json, check.as_debug)) {
-        json = json.trim_ascii_end().to_owned() + &Mark::OtherVariant.text();
+    let mut json = marked_result(value)?;
+    if let Some(check) = check
+        && !is_simple::<T>()
+        && (check.is_other_variant)(value, &json, check.as_debug)
+    {
+        mark_other_variant(&mut json);
     }
     Ok(json.into())
+}
+
+fn marked_result(value: &dyn ErasedValue) -> Result<String, String> {
+    let json = to_json(value)?;
+    if !panics::can_be_caught() || !json.contains("null") {
+        return Ok(json);
+    }
+    // A `Serialize` that consumes an iterator may panic in this second pass.
+    let marked = catch_unwind(AssertUnwindSafe(|| {
+        let scan = Scan::of(value, false);
+        (scan.null_somes + scan.non_finite.count > 0).then(|| with_marks(value, &json, &scan, true))?
+    }));
+    Ok(marked.ok().flatten().unwrap_or(json))
+}
+
+#[cold]
+fn mark_other_variant(json: &mut String) {
+    *json = json.trim_ascii_end().to_owned() + &Mark::OtherVariant.text();
 }
 
 /// Lets the compiler remove the search for untagged enums from numbers and strings.
@@ -208,19 +256,26 @@ fn is_simple<T>() -> bool {
 /// Returns the reason why `key` would stand for another key of a map.
 #[inline]
 pub(crate) fn loss_as_key<K: Serialize + DeserializeOwned>(key: &K) -> Option<String> {
-    let is_untagged = !is_simple::<K>() && !buffered_parts(shape_of::<K>).untagged_types.is_empty();
+    let is_untagged = !is_simple::<K>() && has_untagged_enum(shape_of::<K>);
     let is_other = is_untagged && to_json(key).is_ok_and(|json| is_other_variant(key, &json, None));
     is_other.then(|| format!("in its key, {}", other_variant_reason()))
 }
 
 /// Returns whether `json`, the encoding of `value`, loads as another variant of an untagged enum.
 pub(crate) fn is_other_variant<T: Serialize + DeserializeOwned>(value: &T, json: &str, as_debug: AsDebug<T>) -> bool {
-    let compare = || {
-        let copy = marked::from_slice(json.as_bytes(), Author::Handler).ok()?;
-        ValuePair::new([value, &copy], as_debug).other_variant()
+    let compare = || match marked::from_slice(json.as_bytes(), Author::Handler) {
+        Ok(copy) => ValuePair::new([value, &copy], as_debug).other_variant(),
+        Err(_) => None,
     };
-    !buffered_parts(shape_of::<T>).untagged_types.is_empty()
-        && catch_unwind(AssertUnwindSafe(|| polling::outside(compare))).is_ok_and(|change| change.is_some())
+    has_untagged_enum(shape_of::<T>) && finds_change(&compare)
+}
+
+fn has_untagged_enum(trace: fn() -> Shape) -> bool {
+    !buffered_parts(trace).untagged_types.is_empty()
+}
+
+fn finds_change(compare: &dyn Fn() -> Option<String>) -> bool {
+    catch_unwind(AssertUnwindSafe(|| polling::outside(compare))).is_ok_and(|change| change.is_some())
 }
 
 /// Returns the value in a body. An empty body is `null`; `()` is read from any body.
@@ -229,7 +284,10 @@ pub(crate) fn parse<T: DeserializeOwned + 'static>(bytes: &[u8]) -> Result<T, St
 }
 
 fn parse_from<T: DeserializeOwned + 'static>(author: Author, bytes: &[u8]) -> Result<T, String> {
-    marked::from_slice(json_for::<T>(bytes), author).map_err(|error| undecoded(&error))
+    match marked::from_slice(json_for::<T>(bytes), author) {
+        Ok(value) => Ok(value),
+        Err(error) => Err(undecoded(&error)),
+    }
 }
 
 fn json_for<T: 'static>(bytes: &[u8]) -> &[u8] {
@@ -247,17 +305,18 @@ pub(crate) fn decode_result<T: DeserializeOwned + 'static>(bytes: &[u8]) -> Resu
 }
 
 pub(crate) fn decode_from<T: DeserializeOwned + 'static>(author: Author, bytes: &[u8]) -> Result<T, String> {
-    // A caller with another type, such as `serde_json::Value`, reads the JSON as an HTTP client does.
-    if bytes.ends_with(b"\t")
-        && Mark::trailing(bytes) == Some(Mark::OtherVariant)
-        && !buffered_parts(shape_of::<T>).untagged_types.is_empty()
-    {
+    if bytes.ends_with(b"\t") && is_marked_as_other_variant(bytes, shape_of::<T>) {
         return Err(other_variant_reason());
     }
     let value = parse_from(author, bytes)?;
     record_losses(json_for::<T>(bytes), ignored_members::<T>);
     suspects::examine::<T>(bytes);
     Ok(value)
+}
+
+/// A caller with another type, such as `serde_json::Value`, reads the JSON as an HTTP client does.
+fn is_marked_as_other_variant(bytes: &[u8], trace: fn() -> Shape) -> bool {
+    Mark::trailing(bytes) == Some(Mark::OtherVariant) && has_untagged_enum(trace)
 }
 
 /// In a check before a deploy, compares a body that decodes with its encoding by `T`.

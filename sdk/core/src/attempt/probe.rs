@@ -5,6 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use abide_model::id::InvocationId;
 
+use crate::polling::{StepScope, enter_step};
+
 thread_local! {
     static PROBE: OnceCell<StepProbe> = const { OnceCell::new() };
 }
@@ -41,25 +43,29 @@ impl StepProbe {
 }
 
 /// Ends the observation, also after a panic.
-struct Observed<'a>(&'a StepProbe);
+pub(crate) struct ObservedStep {
+    _scope: StepScope,
+}
 
-impl Drop for Observed<'_> {
+impl Drop for ObservedStep {
     fn drop(&mut self) {
-        self.0.lock().invocation = None;
+        PROBE.with(|probe| {
+            if let Some(probe) = probe.get() {
+                probe.lock().invocation = None;
+            }
+        });
     }
 }
 
-/// Runs code of `step` under the probe of this thread, if it has one.
-pub(crate) fn observe<T>(invocation: InvocationId, step: &str, code: impl FnOnce() -> T) -> T {
-    let _step = crate::polling::enter_step();
+/// Marks the code of `step` until the result is dropped. The probe of this thread observes it, if there is one.
+pub(crate) fn observe(invocation: InvocationId, step: &str) -> ObservedStep {
     PROBE.with(|probe| {
-        let _observed = probe.get().map(|probe| {
+        if let Some(probe) = probe.get() {
             let mut poll = probe.lock();
             poll.serial += 1;
             poll.invocation = Some(invocation);
             step.clone_into(&mut poll.step);
-            Observed(probe)
-        });
-        code()
-    })
+        }
+    });
+    ObservedStep { _scope: enter_step() }
 }

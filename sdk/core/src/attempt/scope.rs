@@ -7,6 +7,7 @@ use std::rc::Rc;
 use super::replay::{ObjectAddress, ObjectHolder, Replay};
 use crate::entity::Entity;
 use crate::error::journal::ErrorJournal;
+use crate::fields::{Fields, StateError};
 use crate::json::ValueType;
 use crate::polling::{self, PolledFlow, is_in_step};
 use crate::state::capture::{capture_write, save};
@@ -49,14 +50,23 @@ pub enum AwaitOperand {
 
 /// Like [`at_await`], in a handler or the named `helper`. Returns whether the attempt has taken the state.
 pub fn hand_over<T: Entity>(entity: &T, operand: AwaitOperand, helper: Option<&str>) -> bool {
+    hand_over_state(ObjectAddress::of(entity), &|| save(entity), operand, helper)
+}
+
+fn hand_over_state(
+    object: ObjectAddress,
+    save: &dyn Fn() -> Result<Fields, StateError>,
+    operand: AwaitOperand,
+    helper: Option<&str>,
+) -> bool {
     let Some(replay) = current() else { return false };
     replay.borrow_mut().note_await();
-    if helper.is_some() && (is_in_step() || !replay.borrow().writes_object(ObjectAddress::of(entity))) {
+    if helper.is_some() && (is_in_step() || !replay.borrow().writes_object(object)) {
         return false;
     }
     let replaying = replay.borrow().is_replaying();
     let _offer = replay.borrow().offer_seen();
-    let state = capture_write(replaying, || save(entity));
+    let state = capture_write(replaying, save);
     let mut replay = replay.borrow_mut();
     replay.forget_unseen_save();
     if let Ok((fields, report)) = &state {

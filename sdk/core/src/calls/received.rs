@@ -209,7 +209,7 @@ fn report_undecoded<E: HandlerError>(stored: StoredError<'_>) {
 fn decoding_error<E: HandlerError>(stored: StoredError<'_>) -> Option<serde_json::Error> {
     match stored.exact {
         Some(exact) => E::__from_exact(exact).err(),
-        None => serde_json::from_str::<E>(stored.json?).err(),
+        None => serde_json::from_slice::<E>(stored.json?.as_bytes()).err(),
     }
 }
 

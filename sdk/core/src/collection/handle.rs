@@ -91,6 +91,9 @@ struct SavedContents {
     has_unchecked_keys: bool,
 }
 
+/// Decodes the entries in a field.
+type ReadEntries = fn(FieldEntries<'_>) -> serde_json::Result<PendingEntries>;
+
 impl CollectionHandle {
     pub(super) fn new(is_log: bool) -> Self {
         let head = Some(CollectionHead { is_log, ..CollectionHead::default() });
@@ -102,10 +105,13 @@ impl CollectionHandle {
         deserializer: D,
         is_log: bool,
         check: EntryCheck,
-        read: impl FnOnce(FieldEntries<'_>) -> serde_json::Result<PendingEntries>,
+        read: ReadEntries,
     ) -> Result<Self, D::Error> {
         let json = Box::<RawValue>::deserialize(deserializer)?;
-        let field = json.get();
+        Self::from_field(json.get(), is_log, check, read).map_err(serde::de::Error::custom)
+    }
+
+    fn from_field(field: &str, is_log: bool, check: EntryCheck, read: ReadEntries) -> serde_json::Result<Self> {
         let id = CollectionId::referred_by(field.as_bytes());
         let mut state = CollectionState { is_log, id, check: Some(check), ..Default::default() };
         let entries = match id {
@@ -114,7 +120,7 @@ impl CollectionHandle {
                 .map(|_| inline::rest_of(field).and_then(|rest| read(FieldEntries::Rest(rest)))),
         };
         if let Some(entries) = entries {
-            state.pending = entries.map_err(serde::de::Error::custom)?;
+            state.pending = entries?;
             state.bytes_added = total_size(&state.pending);
             state.inline = Some(InlineEntries::new(field.to_owned(), &state.pending));
         }

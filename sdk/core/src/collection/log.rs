@@ -16,7 +16,7 @@ use super::cursor::EntryCursor;
 use super::defaults::read_entry;
 use super::fit::check_log_entry;
 use super::handle::{CollectionHandle, FieldEntries};
-use super::inline;
+use super::inline::{self, PendingEntries};
 use crate::state::nan;
 
 /// An append-only list that stores each entry in a row of its own, for use as a field of an object or workflow.
@@ -202,16 +202,26 @@ impl<T> Serialize for Log<T> {
 
 impl<'de, T: DeserializeOwned> Deserialize<'de> for Log<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let read = |entries: FieldEntries<'_>| match entries {
-            FieldEntries::Rest(rest) => inline::read_runs(rest),
-            FieldEntries::Plain(list) => {
-                let values = serde_json::from_str::<Vec<&RawValue>>(list)?;
-                values.iter().try_for_each(|value| nan::from_slice::<T>(value.get().as_bytes()).map(drop))?;
-                Ok((0..).zip(values).map(inline::log_entry(list)).collect())
-            }
-        };
-        let handle = CollectionHandle::load(deserializer, true, check_log_entry::<T>, read)
+        let handle = CollectionHandle::load(deserializer, true, check_log_entry::<T>, read_entries::<T>)
             .inspect_err(|_| crate::shape::saw_log::<T>())?;
         Ok(Self { handle, entries: PhantomData })
+    }
+}
+
+fn read_entries<T: DeserializeOwned>(entries: FieldEntries<'_>) -> serde_json::Result<PendingEntries> {
+    read_checked(entries, |json| nan::from_slice::<T>(json).map(drop))
+}
+
+fn read_checked(
+    entries: FieldEntries<'_>,
+    check: fn(&[u8]) -> serde_json::Result<()>,
+) -> serde_json::Result<PendingEntries> {
+    match entries {
+        FieldEntries::Rest(rest) => inline::read_runs(rest),
+        FieldEntries::Plain(list) => {
+            let values = serde_json::from_str::<Vec<&RawValue>>(list)?;
+            values.iter().try_for_each(|value| check(value.get().as_bytes()))?;
+            Ok((0..).zip(values).map(inline::log_entry(list)).collect())
+        }
     }
 }

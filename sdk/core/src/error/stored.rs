@@ -74,8 +74,6 @@ pub(crate) fn encode_error<E: HandlerError>(error: &E) -> Failure {
 
 /// Returns the value for [`EXACT_ERROR_METADATA`], unless callers receive `error` from `plain` alone.
 fn needed_exact_form<E: HandlerError>(error: &E, plain: StoredError<'_>) -> Option<String> {
-    static WARNED: WarnedSubjects = WarnedSubjects::new();
-
     let decoded = E::__decode(plain);
     let is_received = match &decoded {
         Some(decoded) => error.__has_variant_of(decoded),
@@ -88,14 +86,20 @@ fn needed_exact_form<E: HandlerError>(error: &E, plain: StoredError<'_>) -> Opti
     if let Some(exact) = verified_exact_form(error) {
         return Some(exact);
     }
-    if WARNED.insert([type_name::<E>(), ""]) {
+    warn_of_unreadable(type_name::<E>());
+    decoded.is_some().then(String::new)
+}
+
+fn warn_of_unreadable(error_type: &'static str) {
+    static WARNED: WarnedSubjects = WarnedSubjects::new();
+
+    if WARNED.insert([error_type, ""]) {
         tracing::warn!(
-            error_type = type_name::<E>(),
+            error_type,
             "an error does not read back from its JSON, so callers receive only its code and message; \
              derive `HandlerError`, and correct any conversion or field that does not read back"
         );
     }
-    decoded.map(|_| String::new())
 }
 
 /// Returns the exact form of `error`, if it has one that reads back.

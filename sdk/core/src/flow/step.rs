@@ -7,49 +7,28 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use abide_model::causes::with_causes;
-use abide_model::command::Next;
-use abide_model::concealment::step_message;
 use abide_model::id::Millis;
 use abide_model::protocol::{Failure, NotificationResult};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::limit::{Limit, StepLimits};
-use super::operation::{Watch, content};
-use crate::attempt::probe::observe;
-use crate::attempt::replay::{JournaledValue, OpId, OpResult, Replay, StartCondition, StepExecution};
-use crate::attempt::{bounded, other_type};
+use super::limit::Limit;
+use super::operation::content;
+use super::step_runner::{Begun, OnCancel, StepInFlight, StepRunner};
+use crate::attempt::replay::{JournaledValue, OpResult, Replay, StartCondition};
 use crate::calls::received;
-use crate::error::{CallError, HandlerError, Retryable, StepError, Terminal};
+use crate::error::{CallError, HandlerError, StepError, Terminal};
 use crate::retry::RetryPolicy;
 use crate::wire::{self, Encoded};
 
 /// A step, see [`crate::Flow::run`]. It begins when it is first polled.
 #[must_use = "a step does nothing until it is awaited"]
 pub struct Step<F, Fut, T> {
-    replay: Rc<RefCell<Replay>>,
-    name: Rc<str>,
-    /// Present once the step has begun. The replay holds it while the action is polled.
-    execution: Option<StepExecution>,
-    retry: Option<RetryPolicy>,
-    start: StartCondition,
-    on_cancel: OnCancel,
+    /// It comes first, so that the action is dropped before its permits return.
     state: StepState<F, Fut>,
-    limits: Option<Box<StepLimits>>,
+    runner: StepRunner,
     value: PhantomData<fn() -> T>,
-}
-
-/// The treatment of an unfinished step by a cancellation.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum OnCancel {
-    /// It waits for the action, and retries a failed one once.
-    Learn,
-    /// It waits only for a running action, because the step's owner has another way to learn the outcome.
-    #[cfg(feature = "sqlx")]
-    Wait,
-    Stop,
 }
 
 enum StepState<F, Fut> {
@@ -74,39 +53,6 @@ enum StepState<F, Fut> {
     Done,
 }
 
-/// The ids of a started step.
-struct Begun {
-    completion: u32,
-    op: OpId,
-    watch: Watch,
-}
-
-/// Counts as a running step until dropped.
-struct StepInFlight {
-    replay: Rc<RefCell<Replay>>,
-    completion: u32,
-}
-
-impl Drop for StepInFlight {
-    fn drop(&mut self) {
-        self.replay.borrow_mut().step_stopped(self.completion);
-    }
-}
-
-/// Leaves the code of a step when dropped, also if the flow catches a panic of that code.
-struct EnteredStep<'a> {
-    replay: &'a RefCell<Replay>,
-    outer: &'a mut Option<StepExecution>,
-}
-
-impl Drop for EnteredStep<'_> {
-    #[inline]
-    fn drop(&mut self) {
-        self.replay.borrow_mut().swap_step(self.outer);
-    }
-}
-
-/// The action's future is boxed, so nothing in a step depends on its address.
 impl<F, Fut, T> Unpin for Step<F, Fut, T> {}
 
 impl<F, Fut, T> Step<F, Fut, T>
@@ -116,43 +62,33 @@ where
     T: Serialize + DeserializeOwned + 'static,
 {
     pub(super) fn new(replay: Rc<RefCell<Replay>>, name: &str, action: F) -> Self {
-        Self {
-            replay,
-            name: name.into(),
-            execution: None,
-            retry: None,
-            start: StartCondition::Eager,
-            on_cancel: OnCancel::Learn,
-            state: StepState::New(action),
-            limits: None,
-            value: PhantomData,
-        }
+        Self { state: StepState::New(action), runner: StepRunner::new(replay, name), value: PhantomData }
     }
 
     /// Makes the step wait until all earlier commands are durable, also in a handler with `eager_steps`.
     pub(super) fn after_commit(mut self) -> Self {
-        self.start = StartCondition::Durable;
+        self.runner.start = StartCondition::Durable;
         self
     }
 
     /// Keeps a cancellation from retrying or reporting the step after a failure.
     #[cfg(feature = "sqlx")]
     pub(super) fn settled_by_owner(mut self) -> Self {
-        self.on_cancel = OnCancel::Wait;
+        self.runner.on_cancel = OnCancel::Wait;
         self
     }
 
     /// The step's own retry policy instead of the handler's. When it is exhausted, the step's result is the last
     /// failure ([`crate::Exhausted::Fail`], as in [`RetryPolicy::attempts`]), or the invocation pauses.
     pub fn retry(mut self, policy: RetryPolicy) -> Self {
-        self.retry = Some(policy);
+        self.runner.retry = Some(policy);
         self
     }
 
     /// Lets a cancellation drop the step at once, instead of waiting for its result. Use it for a long step whose effect
     /// needs no undo, such as a download. A [shield](crate::Flow::shield) still protects the step.
     pub fn interruptible(mut self) -> Self {
-        self.on_cancel = OnCancel::Stop;
+        self.runner.on_cancel = OnCancel::Stop;
         self
     }
 
@@ -166,7 +102,7 @@ where
     /// has started, it keeps them until the flow is suspended, and then runs again like a step that a crash has
     /// interrupted.
     pub fn limit(mut self, limit: Limit) -> Self {
-        self.limits.get_or_insert_with(|| StepLimits::new(&self.replay)).add(limit);
+        self.runner.add_limit(limit);
         self
     }
 
@@ -197,61 +133,16 @@ where
         })
     }
 
-    /// Runs a part of the action.
-    fn execute<R>(&mut self, code: impl FnOnce() -> R) -> R {
-        let mut replay = self.replay.borrow_mut();
-        let invocation = replay.facts.id;
-        replay.swap_step(&mut self.execution);
-        drop(replay);
-        let _entered = EnteredStep { replay: &self.replay, outer: &mut self.execution };
-        observe(invocation, &self.name, code)
-    }
-
-    /// Journals the result of the action, unless the step will be retried.
     fn journal(&self, begun: &Begun, since: Millis, result: Result<T, StepError>) {
-        let result = match result {
-            Ok(value) => Encoded::verified(&value)
-                .and_then(Encoded::lossless)
-                .map_err(|reason| Failure::new(500, format!("the result of step `{}`: {reason}", self.name))),
-            Err(error) => match error.into_final() {
-                Ok(failure) => Err(failure),
-                Err(error) => match self.retryable(begun, &error) {
-                    Some(exhausted) => Err(exhausted),
-                    None => return,
-                },
-            },
+        let encoded = match result {
+            Ok(value) => Ok(Encoded::verified(&value)),
+            Err(error) => Err(error),
         };
-        let result = bounded(format_args!("the result of step `{}`", self.name), result);
-        self.replay.borrow_mut().complete_step(begun.op, begun.completion, &self.name, since, result);
-    }
-
-    /// Schedules a retry, or returns the step's failure if its own policy is exhausted.
-    fn retryable(
-        &self,
-        &Begun { completion, op, .. }: &Begun,
-        Retryable { error, after }: &Retryable,
-    ) -> Option<Failure> {
-        let error = with_causes(error.as_ref());
-        let mut replay = self.replay.borrow_mut();
-        let failures = replay.count_failure(completion);
-        let jitter = replay.jitter(failures);
-        let next = self.retry.map(|policy| policy.after(failures, jitter));
-        if self.on_cancel == OnCancel::Learn {
-            replay.note_failed_step(op, &self.name);
-        }
-        if replay.is_cancelled(op) && !replay.grants_last_retry(op, completion, failures, next) {
-            return None;
-        }
-        let failure = Failure::new(500, step_message(&self.name, &error));
-        if matches!(next, Some(Next::Fail(_))) {
-            return Some(failure);
-        }
-        replay.retry_step(completion, failures, failure, next, *after);
-        None
+        self.runner.journal(begun, since, encoded);
     }
 
     fn finish(&mut self, result: OpResult) -> Poll<Result<T, Failure>> {
-        self.limits = None;
+        self.runner.return_permits();
         match result {
             Ok(result) => self.decode(&content(result)),
             Err(failure) => Poll::Ready(Err(failure)),
@@ -271,7 +162,7 @@ where
         match wire::parse(value).inspect(|_| wire::compare_recoded::<T>(value)) {
             Ok(value) => Poll::Ready(Ok(value)),
             Err(reason) => {
-                self.replay.borrow_mut().fail(other_type(&format!("step `{}`", self.name), &reason), None);
+                self.runner.refuse_result(&reason);
                 Poll::Pending
             }
         }
@@ -280,42 +171,22 @@ where
     fn advance(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, Failure>> {
         loop {
             match std::mem::replace(&mut self.state, StepState::Done) {
-                StepState::New(action) => {
-                    let mut replay = self.replay.borrow_mut();
-                    let (completion, op) = replay.begin_step(&self.name, self.on_cancel == OnCancel::Stop);
-                    if self.on_cancel == OnCancel::Learn {
-                        replay.note_earlier_failure(op, completion, &self.name);
-                    }
-                    let execution = replay.count_step(Rc::clone(&self.name), completion);
-                    drop(replay);
-                    self.execution = Some(execution);
-                    let begun = Begun { completion, op, watch: Watch::new(&self.replay, op) };
-                    self.state = StepState::Waiting { begun, action };
-                }
+                StepState::New(action) => self.state = StepState::Waiting { begun: self.runner.begin(), action },
                 StepState::Waiting { mut begun, action } => {
                     if let Poll::Ready(result) = begun.watch.poll(cx) {
                         return self.finish_recorded(begun.completion, result);
                     }
-                    let is_postponed = self.replay.borrow_mut().is_postponed(begun.op, begun.completion, &self.name);
-                    let may_run = match &mut self.limits {
-                        _ if is_postponed => false,
-                        None => self.replay.borrow_mut().may_run(begun.op, self.start),
-                        Some(limits) => limits.may_run(begun.op, begun.completion),
-                    };
-                    if !may_run {
+                    if !self.runner.may_start(&begun) {
                         self.state = StepState::Waiting { begun, action };
                         return Poll::Pending;
                     }
-                    let since = self.replay.borrow().now();
-                    self.replay.borrow_mut().step_started(begun.completion, Rc::clone(&self.name));
-                    let running = StepInFlight { replay: Rc::clone(&self.replay), completion: begun.completion };
-                    if let Some(refusal) = self.limits.as_ref().and_then(|limits| limits.refusal()) {
-                        self.journal(&begun, since, Err(refusal.into()));
-                        self.limits = None;
+                    let Some((since, running)) = self.runner.start(&begun) else {
                         self.state = StepState::Ended { begun };
                         return Poll::Pending;
-                    }
-                    let action = Box::pin(self.execute(action));
+                    };
+                    let entered = self.runner.enter();
+                    let action = Box::pin(action());
+                    drop(entered);
                     self.state = StepState::Running { begun, since, action, _running: running };
                 }
                 StepState::Running { mut begun, since, mut action, _running } => {
@@ -323,21 +194,18 @@ where
                     if let Poll::Ready(result) = begun.watch.poll(cx) {
                         return self.finish(result);
                     }
-                    if self.replay.borrow().is_stopped(begun.op, begun.completion) {
-                        self.limits = None;
-                        self.state = StepState::Ended { begun };
-                        return Poll::Pending;
+                    if !self.runner.is_stopped(&begun) {
+                        let entered = self.runner.enter();
+                        let polled = action.as_mut().poll(cx);
+                        drop(entered);
+                        let Poll::Ready(result) = polled else {
+                            self.runner.note_pending();
+                            self.state = StepState::Running { begun, since, action, _running };
+                            return Poll::Pending;
+                        };
+                        self.journal(&begun, since, result);
                     }
-                    let Poll::Ready(result) = self.execute(|| action.as_mut().poll(cx)) else {
-                        self.replay.borrow_mut().set_polled_running();
-                        if let Some(limits) = &mut self.limits {
-                            limits.started();
-                        }
-                        self.state = StepState::Running { begun, since, action, _running };
-                        return Poll::Pending;
-                    };
-                    self.journal(&begun, since, result);
-                    self.limits = None;
+                    self.runner.return_permits();
                     self.state = StepState::Ended { begun };
                     return Poll::Pending;
                 }

@@ -23,6 +23,15 @@ pub(crate) struct Composition {
     pub(crate) variants: Vec<VariantId>,
 }
 
+/// Identifies the variant of `value`, which serde does not report for an untagged enum.
+pub(super) fn variant_digest<T>(value: &T) -> u64 {
+    // A borrowed `Cow` equals the owned one that is read back.
+    if type_name::<T>().starts_with("alloc::") {
+        return 0;
+    }
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(discriminant(value))
+}
+
 impl Composition {
     /// Adds the parts of `other` that a proof needs.
     #[inline]
@@ -49,14 +58,6 @@ impl Composition {
             let added = read.variants.iter().filter(move |new| new.of == lost.of && !self.variants.contains(new));
             added.map(move |new| (*lost, *new))
         })
-    }
-
-    /// Adds the variant of `value`, which serde does not report for an untagged enum.
-    pub(super) fn add_discriminant<T>(&mut self, value: &T) {
-        // A borrowed `Cow` equals the owned one that is read back.
-        if !type_name::<T>().starts_with("alloc::") {
-            self.add(BuildHasherDefault::<DefaultHasher>::default().hash_one(discriminant(value)));
-        }
     }
 
     #[inline]

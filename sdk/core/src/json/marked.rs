@@ -3,7 +3,9 @@
 //! A mark is a hint. A type that cannot take it, such as an `Option<u8>` that was an `Option<Option<u8>>`, gets the `null`.
 
 use std::any::type_name;
+use std::borrow::Cow;
 use std::cell::RefCell;
+use std::marker::PhantomData;
 
 use serde::de::value::{BorrowedStrDeserializer, MapDeserializer};
 use serde::de::{
@@ -32,10 +34,17 @@ pub(crate) enum Author {
 
 /// Decodes `json` with its marks.
 pub(crate) fn from_slice<T: DeserializeOwned>(json: &[u8], author: Author) -> Result<T> {
-    match has_marks(json).then(|| MarkReader::run(author, |reader| reader.decode(std::marker::PhantomData, json))) {
-        Some(Some(value)) => Ok(value),
-        _ => serde_json::from_slice(json),
+    if has_marks(json) {
+        let mut decoded = None;
+        MarkReader::run(author, &mut |reader| {
+            decoded = reader.decode(PhantomData, json).ok();
+            decoded.is_some()
+        });
+        if let Some(value) = decoded {
+            return Ok(value);
+        }
     }
+    serde_json::from_slice(json)
 }
 
 /// The state that the tries of one decoding share.
@@ -46,17 +55,14 @@ pub(crate) struct MarkReader {
 }
 
 impl MarkReader {
-    /// Calls `decode` until it succeeds. Each failure excludes one more type from the marks, which bounds the tries.
+    /// Calls `decodes` until it returns `true`. Each failure excludes one more type from the marks, which bounds the tries.
     #[cold]
-    pub(crate) fn run<T, E>(author: Author, decode: impl Fn(&Self) -> std::result::Result<T, E>) -> Option<T> {
+    pub(crate) fn run(author: Author, decodes: &mut dyn FnMut(&Self) -> bool) {
         let reader = Self { author, unfit_types: RefCell::default() };
         loop {
             let known = reader.unfit_types.borrow().len();
-            if let Ok(value) = decode(&reader) {
-                return Some(value);
-            }
-            if !reader.exclude(known, ANY_TYPE) {
-                return None;
+            if decodes(&reader) || !reader.exclude(known, ANY_TYPE) {
+                return;
             }
         }
     }
@@ -134,7 +140,11 @@ impl<'a, 'de> Part<'a, 'de> {
     }
 
     fn feed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {
-        seed.deserialize(Self { is_converted: type_name::<S>().contains("__DeserializeWith"), ..self })
+        seed.deserialize(self.for_seed(type_name::<S>()))
+    }
+
+    fn for_seed(self, seed_type: &str) -> Self {
+        Self { is_converted: seed_type.contains("__DeserializeWith"), ..self }
     }
 
     fn number(self) -> Option<f64> {
@@ -155,21 +165,46 @@ impl<'a, 'de> Part<'a, 'de> {
         Parts { rest: self.node.parts.iter(), reader: self.reader }
     }
 
+    fn first_byte(self) -> u8 {
+        self.node.json.bytes().next().unwrap_or_default()
+    }
+
     /// Visits one of the `Some`s around a marked `null`.
     fn visit_marked<V: Visitor<'de>>(self, rust_type: &'static str, visitor: V) -> Result<V::Value> {
         let known = self.reader.unfit_types.borrow().len();
-        let inner = Self { somes: self.somes.saturating_sub(1), is_converted: false, ..self };
-        visitor.visit_some(inner).inspect_err(|_| _ = self.reader.exclude(known, rust_type))
+        let value = visitor.visit_some(Self { somes: self.somes.saturating_sub(1), is_converted: false, ..self });
+        if value.is_err() {
+            self.reader.exclude(known, rust_type);
+        }
+        value
     }
 
     fn visit_container<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         let mut parts = self.parts();
-        let value = match self.node.json.as_bytes() {
-            [b'[', ..] => visitor.visit_seq(&mut parts)?,
-            [b'{', ..] => visitor.visit_map(&mut parts)?,
-            _ => return Err(unfit()),
+        let value = match self.first_byte() {
+            b'[' => visitor.visit_seq(&mut parts),
+            b'{' => visitor.visit_map(&mut parts),
+            _ => Err(unfit()),
         };
-        if parts.rest.len() == 0 { Ok(value) } else { Err(unfit()) }
+        if parts.is_finished() { value } else { Err(unfit()) }
+    }
+
+    /// Returns the text of a string or of a key.
+    fn text(self) -> Result<Cow<'de, str>> {
+        let json = self.node.json;
+        match json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+            Some(text) if !text.contains('\\') => Ok(Cow::Borrowed(text)),
+            _ => serde_json::from_str(json).map(Cow::Owned),
+        }
+    }
+
+    fn variant(self) -> Result<Variant<'a, 'de>> {
+        let part = |node| Self::new(node, self.reader);
+        match (self.first_byte(), &self.node.parts[..]) {
+            (b'"', _) => Ok(Variant { name: self, content: None }),
+            (b'{', [name, content]) => Ok(Variant { name: part(name), content: Some(part(content)) }),
+            _ => Err(unfit()),
+        }
     }
 }
 
@@ -206,13 +241,21 @@ impl<'de> Deserializer<'de> for Part<'_, 'de> {
     }
 
     scalars! { true:
-        deserialize_char() deserialize_str() deserialize_string() deserialize_identifier()
+        deserialize_char() deserialize_str() deserialize_string()
         deserialize_bytes() deserialize_byte_buf()
     }
 
     containers! {
         deserialize_seq() deserialize_tuple(usize) deserialize_tuple_struct(&'static str, usize)
         deserialize_map() deserialize_struct(&'static str, &'static [&'static str])
+    }
+
+    /// Each struct and enum has a visitor of its own for its names, so this compiles no parser for it.
+    fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.text()? {
+            Cow::Borrowed(name) => visitor.visit_borrowed_str(name),
+            Cow::Owned(name) => visitor.visit_str(&name),
+        }
     }
 
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -268,12 +311,7 @@ impl<'de> Deserializer<'de> for Part<'_, 'de> {
         _: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
-        let part = |node| Self::new(node, self.reader);
-        visitor.visit_enum(match (self.node.json.as_bytes(), &self.node.parts[..]) {
-            ([b'"', ..], _) => Variant { name: self, content: None },
-            ([b'{', ..], [name, content]) => Variant { name: part(name), content: Some(part(content)) },
-            _ => return Err(unfit()),
-        })
+        visitor.visit_enum(self.variant()?)
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -286,11 +324,26 @@ struct Parts<'a, 'de> {
     reader: &'a MarkReader,
 }
 
+impl<'a, 'de> Parts<'a, 'de> {
+    fn is_finished(&self) -> bool {
+        self.rest.len() == 0
+    }
+
+    fn next_part(&mut self, is_key: bool) -> Option<Part<'a, 'de>> {
+        Some(Part { is_key, ..Part::new(self.rest.next()?, self.reader) })
+    }
+
+    fn feed_next<S: DeserializeSeed<'de>>(&mut self, is_key: bool, seed: S) -> Result<Option<S::Value>> {
+        let Some(part) = self.next_part(is_key) else { return Ok(None) };
+        Ok(Some(part.feed(seed)?))
+    }
+}
+
 impl<'de> SeqAccess<'de> for Parts<'_, 'de> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        self.rest.next().map(|node| Part::new(node, self.reader).feed(seed)).transpose()
+        self.feed_next(false, seed)
     }
 }
 
@@ -298,11 +351,11 @@ impl<'de> MapAccess<'de> for Parts<'_, 'de> {
     type Error = Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        self.rest.next().map(|node| Part { is_key: true, ..Part::new(node, self.reader) }.feed(seed)).transpose()
+        self.feed_next(true, seed)
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
-        self.next_element_seed(seed)?.ok_or_else(unfit)
+        self.next_part(false).ok_or_else(unfit)?.feed(seed)
     }
 }
 

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use serde::Serialize;
 
-use super::Scan;
+use super::{Scan, Unsized};
 
 /// The start of each mark. Some spaces and a tab follow. JSON strings contain no tabs, and no formatter writes this text.
 const START: &str = "\t \t";
@@ -152,7 +152,10 @@ pub(crate) fn to_string<T: Serialize + ?Sized>(value: &T) -> serde_json::Result<
     if !json.contains("null") {
         return Ok(json);
     }
-    Ok(Scan::of(value, false).marks.apply(&json, false, &|| serde_json::to_string(value).ok()).unwrap_or(json))
+    Ok(Scan::of(&Unsized(value), false)
+        .marks
+        .apply(&json, false, &|| serde_json::to_string(value).ok())
+        .unwrap_or(json))
 }
 
 /// Returns whether `json` may contain a mark.

@@ -10,7 +10,7 @@ use super::composition::{Composition, digest};
 use super::conversions::{ConversionSearch, search_conversions};
 use super::difference::Structs;
 use super::marks::NullMarks;
-use super::{ComparedParts, RAW_VALUE, Sets};
+use super::{ComparedParts, ErasedValue, RAW_VALUE, Sets};
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct NonFiniteCounts {
@@ -73,14 +73,14 @@ pub(crate) struct Scan {
 
 impl Scan {
     /// Scans a value that has been encoded.
-    pub(crate) fn of<T: Serialize + ?Sized>(value: &T, with_sets: bool) -> Self {
+    pub(crate) fn of(value: &dyn ErasedValue, with_sets: bool) -> Self {
         let mut scan = Self { sets: with_sets.then(Sets::default), ..Self::default() };
         scan.read(value);
         scan
     }
 
     /// Scans a value for the comparison with its copy. `untagged_types` names the untagged enums in its type.
-    pub(crate) fn for_comparison<T: Serialize + ?Sized>(value: &T, untagged_types: &[&'static str]) -> Self {
+    pub(crate) fn for_comparison(value: &dyn ErasedValue, untagged_types: &[&'static str]) -> Self {
         let compared = Some(Box::new(ComparedParts::new(untagged_types)));
         let mut scan = Self { sets: Some(Sets::default()), compared, ..Self::default() };
         scan.read(value);
@@ -89,11 +89,11 @@ impl Scan {
     }
 
     #[inline]
-    fn read<T: Serialize + ?Sized>(&mut self, value: &T) {
+    fn read(&mut self, value: &dyn ErasedValue) {
         let with_sets = self.sets.is_some();
         let mut serialize = |conversions| {
             self.conversions = conversions;
-            let has_failed = value.serialize(self.enter_part::<T>()).is_err();
+            let has_failed = !value.feed(self);
             self.composition.is_irregular |= has_failed || self.conversions.is_found() || self.null_somes > 0;
         };
         if with_sets {
@@ -105,7 +105,7 @@ impl Scan {
 
     /// Like [`Scan::enter`], for a value that is not just the content of a `Some` or a newtype.
     #[inline]
-    fn enter_part<T: ?Sized>(&mut self) -> &mut Self {
+    pub(super) fn enter_part<T: ?Sized>(&mut self) -> &mut Self {
         if self.sets.is_some() {
             self.conversions.expect_type(type_name::<T>());
             self.begin_part(type_name::<T>());
@@ -139,9 +139,9 @@ impl Scan {
     }
 
     /// Returns the structs in `value`.
-    pub(crate) fn structs_of<T: Serialize + ?Sized>(value: &T) -> Structs {
+    pub(crate) fn structs_of(value: &dyn ErasedValue) -> Structs {
         let mut scan = Self { structs: Some(Structs::default()), ..Self::default() };
-        value.serialize(&mut scan).ok().and(scan.structs).unwrap_or_default()
+        if value.feed(&mut scan) { scan.structs.unwrap_or_default() } else { Structs::default() }
     }
 
     #[inline]

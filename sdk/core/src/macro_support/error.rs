@@ -8,7 +8,7 @@ use std::mem::discriminant;
 
 use serde::de::DeserializeOwned;
 pub use serde_json::Result as JsonResult;
-use serde_json::de::StrRead;
+use serde_json::de::SliceRead;
 use serde_json::value::RawValue;
 use serde_json::{Deserializer, Serializer};
 
@@ -99,8 +99,11 @@ pub fn write_exact(write: impl FnOnce(&mut Serializer<Vec<u8>>) -> JsonResult<()
 ///
 /// # Errors
 /// The form does not fit the type.
-pub fn read_exact<T>(exact: &str, read: impl FnOnce(&mut Deserializer<StrRead<'_>>) -> JsonResult<T>) -> JsonResult<T> {
-    read(&mut Deserializer::from_str(exact))
+pub fn read_exact<T>(
+    exact: &str,
+    read: impl FnOnce(&mut Deserializer<SliceRead<'_>>) -> JsonResult<T>,
+) -> JsonResult<T> {
+    read(&mut Deserializer::from_slice(exact.as_bytes()))
 }
 
 /// Decodes the exact form of a type without a mirror, which is its JSON.
@@ -108,7 +111,7 @@ pub fn read_exact<T>(exact: &str, read: impl FnOnce(&mut Deserializer<StrRead<'_
 /// # Errors
 /// The form does not fit the type.
 pub fn read_json<T: DeserializeOwned>(exact: &str) -> JsonResult<T> {
-    serde_json::from_str(exact)
+    serde_json::from_slice(exact.as_bytes())
 }
 
 /// Tests whether the only field of a variant is an error itself. Call `inner_error` on a reference to it.

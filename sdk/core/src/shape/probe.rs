@@ -168,23 +168,33 @@ impl<'a> Probe<'a> {
         members: Names,
         visitor: V,
     ) -> Result<V::Value, Reply> {
+        match self.struct_input(rust_type, members)? {
+            StructInput::Elements(elements) => visitor.visit_seq(elements),
+            StructInput::Members(members) => visitor.visit_map(members),
+            StructInput::Offer(members) => visitor.visit_map(members).and(Err(Reply::Accepted)),
+        }
+    }
+
+    fn struct_input(self, rust_type: Option<&'static str>, members: Names) -> Result<StructInput<'a>, Reply> {
         let sample = self.sample();
+        let one = |name, value| StructInput::Members(Members { names: std::slice::from_ref(name), value });
         match self.enter(Node::Struct { rust_type, members })? {
             // An array needs no names, so aliases cannot collide in it.
-            (None, _) => visitor.visit_seq(Elements { samples: members.len(), sample, last: None }),
-            (Some(Turnoff::Named(name)), value) => {
-                visitor.visit_map(Members { names: std::slice::from_ref(name), value: Some(value) })
-            }
-            (Some(Turnoff::Identify(name)), _) => {
-                visitor.visit_map(Members { names: std::slice::from_ref(name), value: None })
-            }
-            (Some(Turnoff::Offer(names)), _) => {
-                visitor.visit_map(Members { names, value: Some(sample) })?;
-                Err(Reply::Accepted)
-            }
+            (None, _) => Ok(StructInput::Elements(Elements { samples: members.len(), sample, last: None })),
+            (Some(Turnoff::Named(name)), value) => Ok(one(name, Some(value))),
+            (Some(Turnoff::Identify(name)), _) => Ok(one(name, None)),
+            (Some(Turnoff::Offer(names)), _) => Ok(StructInput::Offer(Members { names, value: Some(sample) })),
             (Some(_), _) => Err(Reply::Refused),
         }
     }
+}
+
+/// The form in which a struct receives a probe.
+enum StructInput<'a> {
+    Elements(Elements<'a>),
+    Members(Members<'a>),
+    /// The probe asks only whether the struct accepts these members.
+    Offer(Members<'a>),
 }
 
 macro_rules! leaves {
@@ -342,13 +352,20 @@ struct Elements<'a> {
     last: Option<Probe<'a>>,
 }
 
+impl<'a> Elements<'a> {
+    fn next_probe(&mut self) -> Option<Probe<'a>> {
+        let next = if self.samples > 0 { Some(self.sample) } else { self.last.take() };
+        self.samples = self.samples.saturating_sub(1);
+        next
+    }
+}
+
 impl<'de> SeqAccess<'de> for Elements<'_> {
     type Error = Reply;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Reply> {
-        let next = if self.samples > 0 { Some(self.sample) } else { self.last.take() };
-        self.samples = self.samples.saturating_sub(1);
-        next.map(|probe| probe.feed(seed)).transpose()
+        let Some(probe) = self.next_probe() else { return Ok(None) };
+        Ok(Some(probe.feed(seed)?))
     }
 }
 

@@ -11,7 +11,6 @@ use abide_model::collection::{CollectionChange, CollectionId};
 use abide_model::error::STATE_MISMATCH;
 use abide_model::protocol::Failure;
 use bytes::Bytes;
-use serde::Serialize;
 
 use super::non_finite::NonFiniteFields;
 use super::read_back::{ReadBack, RefusedField};
@@ -21,7 +20,7 @@ use crate::collection::source::EntrySource;
 use crate::entity::Entity;
 use crate::executable::{Executable, Instance};
 use crate::fields::{Fields, StateError};
-use crate::json::{Composition, Scan, Sets, Structure};
+use crate::json::{Composition, ErasedValue, Scan, Sets, Structure};
 use crate::proof::TypeProof;
 
 thread_local! {
@@ -157,7 +156,8 @@ pub(crate) fn capture(
     with_sets: bool,
     save: impl FnOnce() -> Result<Fields, StateError>,
 ) -> Result<(Fields, StateReport), StateError> {
-    run(|| StateReport { sets: with_sets.then(Sets::default), ..StateReport::default() }, save)
+    let _outer = begin(Purpose::Read, with_sets);
+    finish(save())
 }
 
 /// Like [`capture`], and checks that the fields load.
@@ -165,25 +165,40 @@ pub(crate) fn capture_write(
     with_sets: bool,
     save: impl FnOnce() -> Result<Fields, StateError>,
 ) -> Result<(Fields, StateReport), StateError> {
-    run(|| StateReport { is_write: true, sets: with_sets.then(Sets::default), ..StateReport::default() }, save)
+    let _outer = begin(Purpose::Write, with_sets);
+    finish(save())
 }
 
 /// Like [`capture_write`], but leaves the read-back to [`Instance::settle`].
 pub(super) fn capture_turn(instance: &dyn Instance) -> Result<(Fields, StateReport), StateError> {
-    run(|| StateReport { is_write: true, is_turn: true, ..StateReport::default() }, || instance.fields())
+    let _outer = begin(Purpose::Turn, false);
+    finish(instance.fields())
 }
 
-/// A report is large, so `new_report` builds it in its place.
-fn run(
-    new_report: impl FnOnce() -> StateReport,
-    save: impl FnOnce() -> Result<Fields, StateError>,
-) -> Result<(Fields, StateReport), StateError> {
-    let _outer = REPORT.with_borrow_mut(|report| {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Read,
+    Write,
+    Turn,
+}
+
+fn begin(purpose: Purpose, with_sets: bool) -> ReportGuard {
+    REPORT.with_borrow_mut(|report| {
         let outer = report.as_mut().map(|outer| Box::new(std::mem::take(outer)));
-        *report = Some(new_report());
+        // A report is large, so it is built in its place.
+        *report = Some(StateReport {
+            is_write: purpose != Purpose::Read,
+            is_turn: purpose == Purpose::Turn,
+            sets: with_sets.then(Sets::default),
+            ..StateReport::default()
+        });
         ReportGuard(outer)
-    });
-    Ok((save()?, REPORT.take().unwrap_or_default()))
+    })
+}
+
+#[inline]
+fn finish(fields: Result<Fields, StateError>) -> Result<(Fields, StateReport), StateError> {
+    Ok((fields?, REPORT.take().unwrap_or_default()))
 }
 
 /// Returns `None` outside [`capture`]. `change` must not run user code.
@@ -210,7 +225,12 @@ pub(crate) fn found_collection(collection: &CollectionHandle) -> bool {
 }
 
 /// Adds an encoded field to the report, and returns its JSON with marks. Outside [`capture`], a lost number is an error.
-pub(super) fn record<T: Serialize + ?Sized>(field: &str, value: &T, json: Bytes) -> Result<Bytes, String> {
+pub(super) fn record(
+    field: &str,
+    value: &dyn ErasedValue,
+    structure: &dyn Fn() -> Structure,
+    json: Bytes,
+) -> Result<Bytes, String> {
     if json.len() >= REUSED_BYTES_MIN {
         with_report(|report| report.has_large_field = true);
     }
@@ -220,12 +240,12 @@ pub(super) fn record<T: Serialize + ?Sized>(field: &str, value: &T, json: Bytes)
         }
         report => Ok(report.as_ref().is_some_and(|report| report.sets.is_some())),
     })?;
-    examine(field, &|| Structure::of(value));
+    examine(field, structure);
     if !with_sets && !needs_scan(&json) {
         return Ok(json);
     }
     let mut scan = Scan::of(value, with_sets);
-    let json = if scan.null_somes > 0 { with_marks(json, &scan, &|| serde_json::to_string(value).ok()) } else { json };
+    let json = if scan.null_somes > 0 { with_marks(json, &scan, &|| value.json().ok()) } else { json };
     add_scan(field, &mut scan).map(|()| json)
 }
 
@@ -265,16 +285,20 @@ fn add_scan(field: &str, scan: &mut Scan) -> Result<(), String> {
 /// Saves `entity`. A write also reads the fields back, unless the type proves that unnecessary.
 pub(crate) fn save<T: Entity>(entity: &T) -> Result<Fields, StateError> {
     let fields = entity.save()?;
-    let is_due = |it: &mut StateReport| it.is_write && !it.is_turn && it.refused.is_empty() && !it.is_proved();
-    if T::KIND.is_keyed()
-        && with_report(is_due) == Some(true)
-        && let Some(mut report) = REPORT.take()
-    {
-        ReadBack { fields: &fields, report: &mut report, is_unchanged: &|_| false, stored: &Fields::new() }
-            .decode(entity);
-        REPORT.set(Some(report));
+    if T::KIND.is_keyed() {
+        read_back_if_due(&fields, &|read_back| drop(read_back.decode(entity)));
     }
     Ok(fields)
+}
+
+fn read_back_if_due(fields: &Fields, decode: &dyn Fn(&mut ReadBack<'_>)) {
+    let is_due = |it: &mut StateReport| it.is_write && !it.is_turn && it.refused.is_empty() && !it.is_proved();
+    if with_report(is_due) == Some(true)
+        && let Some(mut report) = REPORT.take()
+    {
+        decode(&mut ReadBack { fields, report: &mut report, is_unchanged: &|_| false, stored: &Fields::new() });
+        REPORT.set(Some(report));
+    }
 }
 
 /// Returns the fields of an object that has no stored state.

@@ -15,7 +15,7 @@ use super::nan::NullAsNan;
 use super::observed::{self, OpenPart};
 use crate::collection::source::EntrySource;
 use crate::fields::Fields;
-use crate::json::marked::MarkReader;
+use crate::json::marked::{Author, MarkReader};
 use crate::json::marks::has_marks;
 
 thread_local! {
@@ -27,6 +27,13 @@ pub(super) struct FieldsDeserializer<'de> {
     pub(super) fields: &'de Fields,
     /// Present if a field has marks.
     pub(super) marks: Option<&'de MarkReader>,
+}
+
+/// If a field has marks, calls `decodes` until it returns `true` or no way to read them is left.
+pub(super) fn with_marks(fields: &Fields, decodes: &mut dyn FnMut(FieldsDeserializer<'_>) -> bool) {
+    if fields.values().any(|json| has_marks(json)) {
+        MarkReader::run(Author::Any, &mut |marks| decodes(FieldsDeserializer { fields, marks: Some(marks) }));
+    }
 }
 
 impl<'de> Deserializer<'de> for FieldsDeserializer<'de> {

@@ -1,5 +1,6 @@
 //! A serde serializer that encodes each field of the outermost struct as separate JSON.
 
+use bytes::Bytes;
 use serde::Serialize;
 use serde::ser::{Impossible, SerializeMap, SerializeStruct, Serializer};
 
@@ -7,7 +8,7 @@ use super::layout::is_record;
 use super::read_back::RefusedField;
 use super::{FieldError, capture, reuse};
 use crate::fields::Fields;
-use crate::json::is_same;
+use crate::json::{ErasedValue, Structure, Unsized, is_same};
 
 pub(super) struct FieldsSerializer;
 
@@ -20,13 +21,24 @@ pub(super) struct Collector {
 
 impl Collector {
     fn put<T: Serialize + ?Sized>(&mut self, name: String, value: &T) -> Result<(), FieldError> {
-        let json = reuse::encode(&name, value).map_err(|error| error.to_string());
+        let json = reuse::encode(&name, value);
+        self.put_encoded(name, json, &Unsized(value), &|| Structure::of(value))
+    }
+
+    fn put_encoded(
+        &mut self,
+        name: String,
+        json: serde_json::Result<Bytes>,
+        value: &dyn ErasedValue,
+        structure: &dyn Fn() -> Structure,
+    ) -> Result<(), FieldError> {
+        let json = json.map_err(|error| error.to_string());
         if let Err(reason) = &json
             && capture::with_report(|report| report.is_write) == Some(true)
         {
             return refuse(&name, reason);
         }
-        match json.and_then(|json| capture::record(&name, value, json)) {
+        match json.and_then(|json| capture::record(&name, value, structure, json)) {
             Ok(json) => {
                 self.fields.insert(name, json);
                 Ok(())

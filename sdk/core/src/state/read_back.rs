@@ -71,7 +71,7 @@ impl ReadBack<'_> {
         let Some(mut copy) = self.decode(entity) else { return Settlement::Kept };
         // An infinity comes from a default or a conversion, and the copy has NaN in its place.
         let can_swap = T::__CAN_SWAP && self.report.non_finite_fields().is_empty();
-        let Some(stale) = copy.stale.filter(|_| can_swap) else { return Settlement::NeedsReload };
+        let (Some(stale), true) = (copy.stale, can_swap) else { return Settlement::NeedsReload };
         if stale.is_empty() {
             return Settlement::Kept;
         }
@@ -82,8 +82,12 @@ impl ReadBack<'_> {
         if copy.has_same_json && T::__LAYOUT.has_separate_fields {
             return Settlement::Kept;
         }
+        self.save_again(&|| entity.save())
+    }
+
+    fn save_again(&self, save: &dyn Fn() -> Result<Fields, StateError>) -> Settlement {
         let _offer = JsonOffer::new(self.fields);
-        capture(false, || entity.save()).map_or(Settlement::NeedsReload, |(fields, _)| Settlement::Replaced(fields))
+        capture(false, save).map_or(Settlement::NeedsReload, |(fields, _)| Settlement::Replaced(fields))
     }
 
     /// Returns `None` after a refusal. The callees are not generic, so that all object types share their code.
@@ -248,14 +252,24 @@ pub(super) fn prove<T: Entity + State>() -> TypeProof {
     let mut proof = TypeProof::new(&derived_shape::<T>(), &|sample| round_trip(sample, reload));
     proof.is_plain &= T::__LAYOUT.is_complete;
     proof.has_migration = T::__LAYOUT.migrate.is_some();
-    if !proof.is_plain
-        && let Ok(entity) = catch_unwind(T::default)
-    {
-        entity.__compare(&entity, &mut |name, _, values| {
-            proof.untagged_fields.extend(values.is_some_and(|values| values.has_untagged_enum()).then_some(name));
+    if !proof.is_plain {
+        proof.untagged_fields = untagged_fields(&|visit| {
+            let entity = T::default();
+            entity.__compare(&entity, visit);
         });
     }
     proof
+}
+
+/// Returns the fields of a default state that hold an untagged enum. A `Default` may panic.
+fn untagged_fields(visit_fields: &dyn Fn(FieldVisitor<'_>)) -> Vec<&'static str> {
+    let mut names = Vec::new();
+    _ = catch_unwind(AssertUnwindSafe(|| {
+        visit_fields(&mut |name, _, values| {
+            names.extend(values.is_some_and(|values| values.has_untagged_enum()).then_some(name));
+        });
+    }));
+    names
 }
 
 fn round_trip(sample: &str, reload: Reload) -> Option<Encoding> {
