@@ -215,17 +215,24 @@ class Subject:
                 reported = calls
                 print(f"{calls - last.calls:,} calls since the last cut", file=sys.stderr)
 
+    def report_peak(self, phase: str) -> None:
+        print(f"Peak memory after {phase}: {self.shop.daemons[0].peak_mib():,} MiB", file=sys.stderr)
+
     def run_period(self, previous: Reading) -> Reading:
         self.call_until_cut(previous)
+        self.report_peak("the calls of a period")
         last = self.finish_cut(previous.cuts)
         uploaded_mib = (last.cut_bytes - previous.cut_bytes) / MIB
         print(f"A cut after {last.calls - previous.calls:,} calls has uploaded {uploaded_mib:,.0f} MiB", file=sys.stderr)
+        self.report_peak("that cut")
         return last
 
     def measure(self, calls_min: int) -> tuple[Reading, Reading]:
         """Returns the first and the last reading. Removes the node's data and backup."""
         with continuous_backup(self.node.host) as flags, self.started(flags):
+            self.report_peak("the start")
             whole = self.finish_cut(earlier_cuts=0)
+            self.report_peak("the first cut")
             print(f"The first cut has {whole.stored_bytes / MIB:,.0f} MiB. One period of warm-up follows.", file=sys.stderr)
             # A node waits longer after a large cut, so the period after the first one would be unusually cheap.
             first = last = self.run_period(self.request_cut(whole))
