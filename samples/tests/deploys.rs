@@ -90,7 +90,7 @@ impl Club {
 #[abide::test(bind(old::Club))]
 async fn map_after_migration_has_the_new_keys(world: World) {
     world.client().object::<old::Club>("chess").join(7).await.unwrap();
-    world.deploy(World::builder().bind::<Club>()).await;
+    world.deploy(World::builder().bind::<Club>().accept_loss("Club.points")).await;
     let club = world.client().object::<Club>("chess");
     club.upgrade(None).await.unwrap();
     assert_eq!(club.members().await.unwrap(), [("7".to_owned(), 10)]);

@@ -171,11 +171,11 @@ mod without_orders {
 }
 
 fn old_build() -> WorldBuilder {
-    World::builder().bind::<old::Shop>()
+    World::builder().bind::<old::Shop>().accept_loss("Shop")
 }
 
 fn new_build() -> WorldBuilder {
-    World::builder().bind::<new::Shop>()
+    World::builder().bind::<new::Shop>().accept_loss("Shop")
 }
 
 #[test]
@@ -316,7 +316,7 @@ fn migrated_field_is_not_overridden_by_its_input_or_by_a_default_of_old_build() 
     let euros = || World::builder().bind::<in_euros::Offer>();
     euros().run(async |world| {
         call(&world, "Offer", "set", json!(7)).await;
-        world.deploy(World::builder().bind::<in_cents::Offer>()).await;
+        world.deploy(World::builder().bind::<in_cents::Offer>().accept_loss("Offer.seller")).await;
         call(&world, "Offer", "raise", Value::Null).await;
         assert_eq!(world.state::<in_cents::Offer>("k").cents, 701);
         world.deploy(euros()).await;

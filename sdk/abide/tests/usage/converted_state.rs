@@ -116,7 +116,7 @@ mod prepared {
     }
 
     pub(super) fn build() -> WorldBuilder {
-        World::builder().bind_prepared::<Rebate>(|rebate| {
+        World::builder().accept_loss("Rebate.bonus").bind_prepared::<Rebate>(|rebate| {
             rebate.euros += std::mem::take(&mut rebate.bonus);
             rebate.spent = rebate.payments.iter().sum();
         })
@@ -210,7 +210,7 @@ async fn fields(world: &World) -> Value {
 
 /// Deploys the old build for one write, and then `new` again.
 async fn patch_during_rollback(world: &World, changes: Value, new: WorldBuilder) {
-    world.deploy(World::builder().bind::<old::Rebate>()).await;
+    world.deploy(World::builder().bind::<old::Rebate>().accept_loss("Rebate")).await;
     patch(world, changes).await;
     world.deploy(new).await;
 }
@@ -282,7 +282,7 @@ fn unknown_flattened_member_beside_a_changed_string_is_kept() {
 #[abide::test(bind(old::Rebate))]
 async fn later_build_without_the_migrated_field_loads_the_object(world: World) {
     patch(&world, json!({ "euros": 1 })).await;
-    world.deploy(World::builder().bind::<in_cents::Rebate>()).await;
+    world.deploy(World::builder().bind::<in_cents::Rebate>().accept_loss("Rebate")).await;
     patch(&world, json!({ "visits": 1 })).await;
     world.deploy(World::builder().bind::<without_amount::Rebate>()).await;
     assert_eq!(fields(&world).await, json!({ "visits": 1 }));

@@ -87,7 +87,7 @@ impl TypeHistory {
             retired.extend(accepted.retired.iter().cloned().chain(retired_members(old, new)));
             for Difference { path, effect, reason } in changes(old, new) {
                 let is_retired = effect == Effect::Superseded && retired.contains(&path);
-                let is_removed = new.removed.contains(field_of(&path));
+                let is_removed = new.removed.contains(&path) || new.removed.contains(field_of(&path));
                 if effect == Effect::Hidden || is_retired || is_removed || accepted.settled.contains(&path) {
                     continue;
                 }

@@ -85,6 +85,8 @@ impl DueSchedules {
             return Ok(());
         }
         let copy = host.handle().containment().holds().copy_mark();
+        // A build that is about to be refused must not skip the runs of the schedules that it lacks.
+        let awaits_admission = host.handle().containment().holds().awaits_admission();
         let mut runs = 0;
         for _ in 0..FIRED_PER_PASS_MAX {
             if runs >= RUNS_PER_PASS_SOFT_MAX {
@@ -99,7 +101,7 @@ impl DueSchedules {
             let Some(mut row) = check_read(partition, replicas.view(partition).get::<Schedules>(&id))? else {
                 continue;
             };
-            if copy.as_ref().is_some_and(|copy| !is_released(copy, &row)) {
+            if awaits_admission || copy.as_ref().is_some_and(|copy| !is_released(copy, &row)) {
                 self.early.wait(id, now.plus(RELEASE_POLL_MS));
                 continue;
             }

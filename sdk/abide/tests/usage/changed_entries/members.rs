@@ -50,7 +50,7 @@ async fn overwritten_entry_keeps_unknown_members_only_in_unchanged_parts(world: 
     let wide = world.client().object::<WideTheatre>("t");
     let ada = json!({ "surname": "ada", "phone": 7 });
     wide.swap(json!({ "guest": ada, "payer": ada })).await.unwrap();
-    world.deploy(World::builder().bind::<Theatre>()).await;
+    world.deploy(World::builder().bind::<Theatre>().accept_loss("Theatre.seats")).await;
     world.client().object::<Theatre>("t").pass_on("bob".to_owned()).await.unwrap();
     world.deploy(World::builder().bind::<WideTheatre>()).await;
     let expected = json!({ "guest": { "name": "bob" }, "payer": { "name": "ada", "phone": 7 } });

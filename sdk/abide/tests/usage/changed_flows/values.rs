@@ -116,7 +116,7 @@ fn across(from: WorldBuilder, to: WorldBuilder) -> Vec<Result<(), String>> {
             ids.push(run.send().await.unwrap().id);
         }
         world.settle().await;
-        world.deploy(to).await;
+        world.deploy(to.accept_loss("Order")).await;
         let mut outcomes = Vec::new();
         for id in ids {
             // A flow with a mismatch has ended already.

@@ -256,7 +256,7 @@ mod renamed {
 fn streaming_step_with_its_log_renamed_at_any_commit_leaves_one_execution() {
     deploy_at_every_commit(
         || World::builder().partitions(1).bind::<Chat>(),
-        || World::builder().bind::<renamed::Chat>(),
+        || World::builder().bind::<renamed::Chat>().accept_loss("Chat.texts"),
         async |world| {
             world.client().object::<Chat>("a").answer(2).await.unwrap();
             assert_eq!(words(&world).await, [Some(0), Some(1), None]);

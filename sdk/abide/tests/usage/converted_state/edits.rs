@@ -69,7 +69,7 @@ async fn repair_of_a_type_with_migrate_overtakes_the_failing_turn() {
     node.client().object::<old::Rebate>("v").patch(json!({ "visits": TOO_MANY_VISITS })).await.unwrap();
     node.stop().await;
 
-    let node = start(dir.path(), Server::builder().bind::<without_amount::Rebate>()).await;
+    let node = start(dir.path(), Server::builder().bind::<without_amount::Rebate>().accept_loss("Rebate")).await;
     let turn = send_turn(&node).await;
     pause_after_failure(&node, turn, "does not fit").await;
     assert_eq!(set(&node, STATE, json!({ "visits": 1 })).await.body["applied"], true);
@@ -86,7 +86,7 @@ async fn repair_of_an_entry_overtakes_the_failing_turn() {
     assert_eq!(sell(&node).await.unwrap(), -1);
     node.stop().await;
 
-    let node = start(dir.path(), Server::builder().bind::<migrated_state::new::Listing>()).await;
+    let node = start(dir.path(), Server::builder().bind::<migrated_state::new::Listing>().accept_loss("Listing")).await;
     let turn = sell(&node).send().await.unwrap().id;
     pause_after_failure(&node, turn, "AB0502").await;
     let repair = set(&node, "/services/Listing/state/a/entries/stock", json!([{ "key": "large", "value": 5 }])).await;
@@ -116,7 +116,7 @@ async fn repair_after_a_queued_edit_keeps_its_place() {
     queue_edit(&node, json!({ "visits": 1 })).await;
     node.stop().await;
 
-    let node = start(dir.path(), Server::builder().bind::<without_amount::Rebate>()).await;
+    let node = start(dir.path(), Server::builder().bind::<without_amount::Rebate>().accept_loss("Rebate")).await;
     control(&node, flow, "kill").await;
     pause_after_failure(&node, turn, "AB0502").await;
     queue_edit(&node, json!({ "visits": 2 })).await;

@@ -155,7 +155,15 @@ async fn kept_version_queries_the_index_of_the_new_build(world: World) {
     let keys = fill(&client, 2).await;
     let id = client.service::<Digest>().list().send().await.unwrap().id;
     world.advance(SECOND).await;
-    world.deploy(World::builder().bind::<UncountedTask>().bind::<LaterDigest>().keep::<LaterDigestV1>()).await;
+    world
+        .deploy(
+            World::builder()
+                .bind::<UncountedTask>()
+                .bind::<LaterDigest>()
+                .keep::<LaterDigestV1>()
+                .accept_loss("Task.owner"),
+        )
+        .await;
     assert_eq!(client.invocation(id).attach::<Vec<String>>().await.unwrap(), keys);
 }
 

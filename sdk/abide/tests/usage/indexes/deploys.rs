@@ -148,7 +148,7 @@ async fn old_index_that_is_added_after_a_rename_answers_once_the_object_is_gone(
     let client = world.client();
     client.object::<Job>("closed").set(Job { stage: Phase::Closed, rank: 1 }).await.unwrap();
     assert_eq!(found(&client, Job::by_stage()).await, ["closed"]);
-    world.deploy(current()).await;
+    world.deploy(current().accept_loss("Task.stage")).await;
     assert_fails(client.find(Task::by_stage().eq(Stage::Done)).await, RENAMED);
     world.erase::<Task>("closed").await.unwrap();
     assert!(found(&client, Task::by_stage().eq(Stage::Done)).await.is_empty());

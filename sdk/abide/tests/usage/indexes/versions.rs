@@ -40,7 +40,7 @@ async fn query_that_expects_other_fields_is_refused_and_a_flow_waits_for_a_deplo
     assert_fails(client.count(CostedTask::by_stage()).watch().next().await.unwrap(), cause);
     assert_eq!(client.count(UncountedTask::by_stage()).await.unwrap().count, 2);
 
-    world.deploy(World::builder().bind::<CostedTask>().bind::<Report>()).await;
+    world.deploy(World::builder().bind::<CostedTask>().bind::<Report>().accept_loss("Task.owner")).await;
     assert_eq!(client.count(CostedTask::by_stage()).await.unwrap().count, 2);
     let id = client.service::<Report>().list(10).send().await.unwrap().id;
     world.advance(MINUTE).await;

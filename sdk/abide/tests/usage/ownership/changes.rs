@@ -79,7 +79,7 @@ fn protected() -> Registry {
 #[abide::test(bind(Ticket))]
 async fn state_that_does_not_decode_refuses_without_its_value(world: World) {
     ticket(&world, "ada").open().await.unwrap();
-    world.deploy(World::builder().bind::<retyped::Ticket>()).await;
+    world.deploy(World::builder().bind::<retyped::Ticket>().accept_loss("Ticket.owner")).await;
     let bob = world.client_as("bob", &[]).object::<retyped::Ticket>("1");
     for error in [bob.open().await.unwrap_err().to_string(), bob.open().send().await.unwrap_err().to_string()] {
         assert!(error.contains("cannot read the state") && !error.contains("ada"), "{error}");

@@ -159,7 +159,7 @@ async fn assigned_default_is_indexed_and_survives_a_new_default(world: World) {
         client.object::<old::Contract>(key).sign_in_flow(0).await.unwrap();
     }
     assert_eq!(client.count(old::Contract::by_price().eq(0_u32)).await.unwrap().count, 2);
-    world.deploy(World::builder().bind::<new::Contract>()).await;
+    world.deploy(World::builder().bind::<new::Contract>().accept_loss("Contract.bonus")).await;
     for key in ["turn", "flow"] {
         assert_eq!(world.state::<new::Contract>(key).price, 0, "{key}");
     }
@@ -184,7 +184,7 @@ async fn assigned_default_beside_an_unknown_field_survives_a_new_default(world: 
     for key in ["turn", "flow"] {
         client.object::<FaxedContract>(key).create().await.unwrap();
     }
-    world.deploy(World::builder().bind::<old::Contract>()).await;
+    world.deploy(World::builder().bind::<old::Contract>().accept_loss("Contract.fax")).await;
     client.object::<old::Contract>("turn").sign(0).await.unwrap();
     client.object::<old::Contract>("flow").sign_in_flow(0).await.unwrap();
     world.deploy(World::builder().bind::<new::Contract>()).await;
@@ -199,7 +199,7 @@ async fn stored_value_of_a_skip_serializing_field_is_taken_once(world: World) {
     for key in ["turn", "flow"] {
         client.object::<old::Contract>(key).grant(50).await.unwrap();
     }
-    world.deploy(World::builder().bind::<new::Contract>()).await;
+    world.deploy(World::builder().bind::<new::Contract>().accept_loss("Contract.bonus")).await;
     for _ in 0..2 {
         assert_eq!(client.object::<new::Contract>("turn").redeem().await.unwrap(), 100);
         assert_eq!(client.object::<new::Contract>("flow").redeem_in_flow().await.unwrap(), 100);

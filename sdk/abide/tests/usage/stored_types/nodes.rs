@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::SECOND;
-use crate::changed_names::nodes::{config, start};
+use crate::changed_names::nodes::{admin, config, start};
 use crate::rolling::{NODES, Trio};
 
 #[tokio::test]
@@ -73,6 +73,26 @@ fn copy_folder(from: &std::path::Path, to: &std::path::Path) {
     }
 }
 
+#[tokio::test]
+async fn node_that_joins_without_replicas_is_compared_with_the_cluster() {
+    let data = tempfile::tempdir().unwrap();
+    let founder = start(&data.path().join("founder"), first()).await;
+    set(&founder.client(), "a", json!({"balance": 100})).await;
+    let address = admin(&founder, "GET /cluster").await.body["nodes"][0]["address"].take();
+    let mut joining = config(&data.path().join("joiner"));
+    joining.cluster.join = vec![address.as_str().unwrap().to_owned()];
+
+    let Err(StartError::StoredTypes(refusal)) = renamed().config(joining.clone()).start().await else {
+        panic!("the build was not refused");
+    };
+    assert!(!refusal.to_string().contains("delete the folder"), "{refusal}");
+    let joiner = aliased().config(joining).start().await.unwrap();
+    // Either build may lead.
+    let wallet = get(&joiner.client(), "a").await;
+    assert!(wallet["balance"] == 100 || wallet["cents"] == 100, "{wallet}");
+    tokio::join!(joiner.stop(), founder.stop());
+}
+
 /// Runs `test` on three nodes of `release`, after they have stored `state` under the key `a`.
 fn with_cluster(release: ServerBuilder, state: Value, test: impl AsyncFnOnce(Trio)) {
     let mut plan = ClusterPlan::new(release.into_registry(), 1);
@@ -118,15 +138,6 @@ fn nodes_that_all_restart_with_a_new_build_are_admitted_together() {
             trio.admission(node).await.unwrap();
         }
         assert_eq!(get(&trio.client(2).await, "a").await["cents"], 100);
-    });
-}
-
-#[test]
-fn node_that_joins_is_compared_with_the_cluster() {
-    with_cluster(first(), json!({"balance": 100}), async |trio| {
-        trio.cluster().replace_disks(2, false);
-        assert!(trio.try_deploy(2, renamed().into_registry()).await.unwrap_err().paths().eq(["Wallet.balance"]));
-        trio.try_deploy(2, aliased().into_registry()).await.unwrap();
     });
 }
 

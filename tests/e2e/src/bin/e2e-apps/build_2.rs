@@ -85,7 +85,7 @@ impl Mail {
 }
 
 pub(crate) fn serve() -> ExitCode {
-    let server = abide::Server::builder().bind::<Order>().bind::<Mail>();
+    let server = abide::Server::builder().bind::<Order>().bind::<Mail>().accept_loss("Order.audited");
     let kept = std::env::var_os("E2E_KEEP").is_some();
     if kept { server.keep::<OrderV1>() } else { server }.serve()
 }

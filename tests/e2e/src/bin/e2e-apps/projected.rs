@@ -149,7 +149,7 @@ pub(crate) fn serve_cards() -> ExitCode {
 }
 
 pub(crate) fn serve_vouchers() -> ExitCode {
-    Server::builder().bind::<Voucher>().project::<Voucher>(Postgres::from_env(VARIABLE)).serve()
+    Server::builder().bind::<Voucher>().accept_loss("GiftCard").project::<Voucher>(Postgres::from_env(VARIABLE)).serve()
 }
 
 pub(crate) fn serve_coupons() -> ExitCode {

@@ -69,6 +69,8 @@ pub(crate) fn serve() -> ExitCode {
         Ok("flattened") => server.bind::<flattened::Staff>().project::<flattened::Staff>(database),
         Ok("widened") => server
             .bind::<widened::Staff>()
+            .accept_loss("Staff.reviews")
+            .accept_loss("Staff.phone")
             .project::<widened::Staff>(database.timestamptz("seen").date("born").date("notes.value")),
         Ok("migrated") => server.bind::<migrated::Staff>().project::<migrated::Staff>(database),
         Ok("converted") => server.bind::<converted::Staff>().project::<converted::Staff>(database),
