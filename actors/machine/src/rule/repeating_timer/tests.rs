@@ -147,7 +147,10 @@ fn timer_of_a_key_under_erasure_starts_no_run_and_gives_way_to_a_new_one() {
 #[test]
 fn timer_outlives_the_kill_of_its_creator_but_not_its_own() {
     let mut world = with_due_timer();
-    world.ignores(Body::Control(Control { creator: Some(bytes(id(90)).into()), ..Control::new(of_k(1), Verb::Kill) }));
+    world.changes_nothing(
+        0,
+        Body::Control(Control { creator: Some(bytes(id(90)).into()), ..Control::new(of_k(1), Verb::Kill) }),
+    );
     world.apply(order(of_k(1), Verb::Kill));
     assert_eq!(unfinished(&world), 0);
 }

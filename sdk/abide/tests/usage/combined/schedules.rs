@@ -189,7 +189,8 @@ fn serial_catch_up_with_slow_runs_ends_despite_a_second_downtime() {
 
 #[test]
 fn missed_run_without_a_replacement_is_a_fault() {
-    building(Ending::Success).run(async |world| {
+    let schedule = hourly("build").input(&Ending::Success).catch_up(CatchUp::Skip);
+    World::builder().bind::<Report>().schedule(schedule).run(async |world| {
         world.down_for(HOUR + MINUTE).await;
         world.advance(SECOND).await;
         let fault = world.schedule(NAME).unwrap().row.last_fault;
