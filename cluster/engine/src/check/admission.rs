@@ -4,7 +4,7 @@
 //!
 //! | the forms of this build | decision |
 //! |---|---|
-//! | are all in the local replica's histories | admitted without a quorum, so restarts and rollbacks never wait |
+//! | are all admitted in the local replica's histories | admitted without a quorum, so restarts and rollbacks never wait |
 //! | meet a cluster below [`TYPE_HISTORIES`] | admitted, and recorded once the level has risen |
 //! | read everything that the recorded forms write | admitted, after the meta group has recorded them |
 //! | conflict with a recorded form | refused if the conflict affects a stored object |

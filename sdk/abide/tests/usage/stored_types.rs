@@ -126,6 +126,16 @@ fn alias_or_migrate_may_go_only_after_the_last_old_object() {
 }
 
 #[test]
+fn build_that_returns_after_a_rollback_is_compared_with_the_new_objects() {
+    first().into_world().run(async |world| {
+        world.deploy(renamed().into_world()).await;
+        world.deploy(first().into_world()).await;
+        set(&world.client(), "a", json!({"balance": 100})).await;
+        assert_eq!(refused(&world, renamed()), ["Wallet.balance"]);
+    });
+}
+
+#[test]
 fn migrate_excuses_only_the_fields_that_it_converts() {
     with_balance(async |world| {
         assert_eq!(refused(&world, release!((migrate = to_cents) { holder: String, cents: i64 })), ["Wallet.owner"]);
@@ -177,6 +187,9 @@ fn missing_type_is_refused_only_beside_a_new_one_that_resembles_it() {
         assert!(refused(&world, purse().accept_loss("Wallet")).is_empty());
         assert!(refused(&world, Server::builder()).is_empty());
         world.deploy(World::builder().bind::<Parcel>()).await;
+        assert_eq!(refused(&world, purse()), ["Wallet"]);
+        world.deploy(World::builder().bind::<Parcel>().accept_loss("Wallet")).await;
+        assert!(refused(&world, purse()).is_empty());
     });
 }
 

@@ -68,9 +68,49 @@ impl StoredForm {
         Shape::Struct { members: written.cloned().collect(), is_strict: self.is_strict }
     }
 
+    /// Returns the forms that the aliases of this one stand for. Each has one name per member.
+    pub(super) fn aliased_forms(&self) -> Vec<Self> {
+        let mut forms = Vec::new();
+        for position in 0.. {
+            let mut fields = self.fields.clone();
+            if !keep_name(&mut fields, position) {
+                break;
+            }
+            forms.push(Self { fields, has_migrate: false, ..self.clone() });
+        }
+        forms
+    }
+
     /// Returns the field that has `name` as its name or alias.
     pub(super) fn field(&self, name: &str) -> Option<&Member> {
         self.fields.iter().find(|field| field.names.iter().any(|known| known == name))
+    }
+}
+
+/// Gives each member with aliases only its name at `position`, or its last one. Returns whether any has that position.
+fn keep_name(members: &mut [Member], position: usize) -> bool {
+    let mut is_found = false;
+    for member in members {
+        if member.names.len() > 1 {
+            is_found |= position < member.names.len();
+            let name = member.names[position.min(member.names.len() - 1)].clone();
+            member.written = Some(name.clone());
+            member.names = vec![name];
+        }
+        is_found |= keep_name_inside(&mut member.shape, position);
+    }
+    is_found
+}
+
+fn keep_name_inside(shape: &mut Shape, position: usize) -> bool {
+    match shape {
+        Shape::Struct { members, .. } | Shape::Enum(members) => keep_name(members, position),
+        Shape::Option(inner) | Shape::List(inner) | Shape::DurableLog(inner) => keep_name_inside(inner, position),
+        Shape::Map(key, value) | Shape::DurableMap(key, value) => {
+            keep_name_inside(key, position) | keep_name_inside(value, position)
+        }
+        Shape::Tuple(elements) => elements.iter_mut().fold(false, |found, it| found | keep_name_inside(it, position)),
+        _ => false,
     }
 }
 

@@ -24,6 +24,10 @@ pub(crate) struct TypeHistory {
     forms: Vec<AcceptedForm>,
     /// The handlers of that build. They help to recognize the type under another name.
     handlers: BTreeSet<String>,
+    /// Whether the first recorded form had `migrate`, so that objects may be in a form that is not recorded.
+    has_unknown_forms: bool,
+    /// Whether a build has accepted the loss of the whole type.
+    is_abandoned: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +37,14 @@ struct AcceptedForm {
     retired: BTreeSet<String>,
     /// The paths of the conflicts that a later build has accepted, or that affected no object.
     settled: BTreeSet<String>,
+    /// Whether a build with this form is compared like a new one, because its earlier admission no longer holds.
+    needs_review: bool,
+}
+
+impl AcceptedForm {
+    fn new(form: StoredForm) -> Self {
+        Self { form, retired: BTreeSet::new(), settled: BTreeSet::new(), needs_review: false }
+    }
 }
 
 /// A part of a recorded form that a new form does not read or keep.
@@ -65,16 +77,37 @@ impl TypeHistory {
         }
     }
 
-    pub(super) fn contains(&self, form: &StoredForm) -> bool {
-        self.forms.iter().any(|accepted| accepted.form == *form)
+    /// Returns whether a build with `form` starts without a comparison.
+    pub(super) fn admits(&self, form: &StoredForm) -> bool {
+        self.forms.iter().any(|accepted| accepted.form == *form && !accepted.needs_review)
+    }
+
+    /// Returns whether `new` drops the `migrate` that converts objects from before the record.
+    pub(super) fn loses_unknown_forms(&self, new: &StoredForm) -> bool {
+        self.has_unknown_forms && !new.has_migrate
+    }
+
+    /// Returns whether the recorded forms explain why a build does not read `path`.
+    pub(super) fn knows(&self, path: &str) -> bool {
+        let is_known =
+            |it: &AcceptedForm| it.form.field(path).is_some() || it.retired.contains(path) || it.settled.contains(path);
+        self.forms.iter().any(is_known)
+    }
+
+    /// Keeps the missing type from stopping later builds.
+    pub(super) fn abandon(&mut self) {
+        self.is_abandoned = true;
     }
 
     /// Returns whether a type of another name has at least half of this one's fields and handlers.
     pub(super) fn resembles(&self, form: &StoredForm, handlers: &BTreeSet<String>) -> bool {
         let fields = self.forms.first().map_or(&[][..], |latest| &latest.form.fields);
         let same_fields = fields.iter().filter(|field| field.names.iter().any(|name| form.field(name).is_some()));
-        let same_names = same_fields.count() + self.handlers.intersection(handlers).count();
-        2 * same_names >= fields.len() + self.handlers.len()
+        // Nearly all workflows have this name.
+        let is_telling = |name: &&String| *name != "run";
+        let handler_count = self.handlers.iter().filter(is_telling).count();
+        let same_names = same_fields.count() + self.handlers.intersection(handlers).filter(is_telling).count();
+        !self.is_abandoned && 2 * same_names >= fields.len() + handler_count
     }
 
     /// Returns the conflicts that no earlier build has settled, those of the latest form first.
@@ -108,15 +141,31 @@ impl TypeHistory {
         self.forms[conflict.age].settled.insert(conflict.path.clone());
     }
 
+    /// Records that no object needs the first `migrate` any more.
+    pub(super) fn settle_unknown_forms(&mut self) {
+        self.has_unknown_forms = false;
+    }
+
     /// Makes `form` the latest one. Objects can have all its parts again.
     pub(super) fn push(&mut self, form: &StoredForm, handlers: &BTreeSet<String>) {
-        self.forms.retain(|accepted| accepted.form != *form);
+        if self.forms.is_empty() {
+            // Objects may be older than the record, and only the aliases and `migrate` hint at their forms.
+            let aliased = form.aliased_forms().into_iter().map(AcceptedForm::new);
+            self.forms.extend(aliased.map(|accepted| AcceptedForm { needs_review: true, ..accepted }));
+            self.has_unknown_forms = form.has_migrate;
+        }
+        if let Some(age) = self.forms.iter().position(|accepted| accepted.form == *form) {
+            // After this rollback, objects can get the parts without which the later builds were admitted.
+            let has_settled = !self.forms.remove(age).settled.is_empty();
+            self.forms[..age].iter_mut().for_each(|later| later.needs_review |= has_settled);
+        }
+        self.is_abandoned = false;
         for accepted in &mut self.forms {
             // `migrate` may still read the members that its struct lacks.
             let retired = if form.has_migrate { BTreeSet::new() } else { retired_members(&accepted.form, form) };
             accepted.retired.extend(retired.into_iter().chain(form.removed.iter().cloned()));
         }
-        self.forms.insert(0, AcceptedForm { form: form.clone(), retired: BTreeSet::new(), settled: BTreeSet::new() });
+        self.forms.insert(0, AcceptedForm::new(form.clone()));
         self.forms.truncate(FORMS_MAX);
         self.handlers.clone_from(handlers);
     }

@@ -77,6 +77,14 @@ impl TypeFault {
         Self { path: full_path(service, &conflict.path), problem, remedy }
     }
 
+    pub(super) fn of_dropped_migrate(service: &str, path: &str) -> Self {
+        Self {
+            path: full_path(service, path),
+            problem: "this build does not read the stored values: it lacks the earlier `migrate`".to_owned(),
+            remedy: format!("Keep `migrate` until `abide state migrate {service}` has finished."),
+        }
+    }
+
     pub(super) fn of_rename(service: &str, successor: &ServiceDescriptor) -> Self {
         let new_name = successor.names().last().unwrap_or(&successor.name);
         let attribute = if successor.kind == Kind::Workflow { "workflow" } else { "object" };

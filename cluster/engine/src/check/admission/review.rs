@@ -9,7 +9,7 @@ use abide_sdk::host::Executable;
 use super::form::StoredForm;
 use super::history::{PATH_SEPARATORS, TypeHistory};
 use super::refusal::{IncompatibleTypes, TypeFault, full_path};
-use super::search::{ObjectSource, harmful_conflicts, has_objects};
+use super::search::{ObjectSource, harmful_conflicts, has_objects, unconverted_paths};
 use crate::check::CheckError;
 
 /// The histories by the stored names of their types.
@@ -45,11 +45,14 @@ impl BuildTypes {
 
     /// Returns whether the cluster has run each of these forms before.
     pub(super) fn is_in(&self, histories: &TypeHistories) -> bool {
-        self.types.iter().all(|(name, bound)| histories.get(name).is_some_and(|history| history.contains(&bound.form)))
+        self.types.iter().all(|(name, bound)| histories.get(name).is_some_and(|history| history.admits(&bound.form)))
     }
 
     /// Makes these forms the latest ones, without a comparison.
     pub(crate) fn add_to(&self, histories: &mut TypeHistories) {
+        for (_, history) in histories.iter_mut().filter(|(name, _)| self.accepts(name)) {
+            history.abandon();
+        }
         for (name, bound) in &self.types {
             histories.entry(name.clone()).or_default().push(&bound.form, &bound.handlers);
         }
@@ -64,7 +67,7 @@ impl BuildTypes {
         let mut faults = Vec::new();
         for (name, bound) in &self.types {
             let Some(history) = histories.get_mut(name) else { continue };
-            if history.contains(&bound.form) {
+            if history.admits(&bound.form) {
                 continue;
             }
             let (accepted, open): (Vec<_>, Vec<_>) =
@@ -74,6 +77,12 @@ impl BuildTypes {
             accepted.iter().chain(searched).for_each(|conflict| history.settle(conflict));
             let harmful = harmful_conflicts(source, &*bound.code, &bound.form, open).await?;
             faults.extend(harmful.iter().map(|conflict| TypeFault::of_conflict(name, conflict)));
+            if history.loses_unknown_forms(&bound.form) {
+                let is_accepted = |path: &str| self.accepts(&full_path(name, path));
+                let paths = unconverted_paths(source, &*bound.code, history, is_accepted).await?;
+                faults.extend(paths.iter().map(|path| TypeFault::of_dropped_migrate(name, path)));
+                history.settle_unknown_forms();
+            }
         }
         for (old_name, successor) in self.renamed_types(&histories) {
             if has_objects(source, &old_name).await? {

@@ -7,7 +7,7 @@ use abide_sdk::host::{Executable, hiding_values};
 use bytes::Bytes;
 
 use super::form::StoredForm;
-use super::history::{Conflict, field_of, member_of};
+use super::history::{Conflict, TypeHistory, field_of, member_of};
 use crate::check::rollback::shapes::Effect;
 use crate::check::tally::Tally;
 use crate::check::{CheckError, ExportPage, Finding, FindingKind, state};
@@ -70,6 +70,30 @@ pub(super) async fn harmful_conflicts(
     let is_confirmed = |conflict: &Conflict| findings.iter().any(|finding| confirms(finding, conflict, form));
     conflicts.retain(|conflict| is_harmful && (conflict.is_certain || is_confirmed(conflict)));
     Ok(conflicts)
+}
+
+/// Returns the paths that `code` does not read in the first object that still needs an earlier `migrate`.
+pub(super) async fn unconverted_paths(
+    source: &impl ObjectSource,
+    code: &dyn Executable,
+    history: &TypeHistory,
+    is_accepted: impl Fn(&str) -> bool,
+) -> Result<Vec<String>, CheckError> {
+    let is_unconverted = |finding: &Finding| match finding.kind {
+        // `migrate` receives no entries.
+        _ if finding.unit != "object" || is_accepted(&finding.subject) => false,
+        // The calls of an object that names other code as its reader wait for that code.
+        FindingKind::Unreadable => !finding.subject.is_empty(),
+        FindingKind::Hidden | FindingKind::Lost => !history.knows(&finding.subject),
+        _ => false,
+    };
+    let mut paths = Vec::new();
+    let is_affected = |page: &ExportPage| {
+        paths.extend(check_page(code, page).into_iter().filter(is_unconverted).map(|finding| finding.subject));
+        !paths.is_empty()
+    };
+    find_page(source, Objects::TAG, &code.descriptor().name, SearchDepth::AllPages, is_affected).await?;
+    Ok(paths)
 }
 
 /// Returns whether a page of the rows of `service` in `table` matches.

@@ -61,6 +61,36 @@ async fn folder_of_the_previous_level_is_guarded_once_its_level_has_risen() {
     }
 }
 
+#[tokio::test]
+async fn alias_or_migrate_from_before_the_record_may_go_only_after_the_last_old_object() {
+    for converting in [aliased, migrated] {
+        let data = tempfile::tempdir().unwrap();
+        let mut held = config(data.path());
+        held.upgrade.hold_level = abide_model::codec::FLOOR.into();
+        let node = first().config(held).start().await.unwrap();
+        set(&node.client(), "a", json!({"balance": 100})).await;
+        node.stop().await;
+
+        for attempt in 1.. {
+            let node = start(data.path(), converting()).await;
+            sleep(SECOND * attempt).await;
+            node.stop().await;
+            let copy = tempfile::tempdir().unwrap();
+            copy_folder(data.path(), copy.path());
+            match renamed().config(config(copy.path())).start().await {
+                Err(StartError::StoredTypes(refusal)) if refusal.paths().eq(["Wallet.balance"]) => break,
+                started => started.unwrap().stop().await,
+            }
+            assert!(attempt < 10, "the build was not refused");
+        }
+
+        let node = start(data.path(), converting()).await;
+        set(&node.client(), "a", json!({"cents": 7})).await;
+        node.stop().await;
+        start(data.path(), renamed()).await.stop().await;
+    }
+}
+
 fn copy_folder(from: &std::path::Path, to: &std::path::Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
