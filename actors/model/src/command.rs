@@ -373,7 +373,7 @@ pub struct Invoke {
     #[prost(fixed64, tag = "40")]
     pub random_secret: u64,
     /// The time for which an operator waits for the result of this one-way request, in ms; 0 otherwise. The request
-    /// then leaves a dead letter only where a call would. It is 0 below [`crate::level::AWAITED_SENDS`].
+    /// leaves no dead letter if it fails in that time. It is 0 below [`crate::level::AWAITED_SENDS`].
     #[prost(uint64, tag = "65")]
     pub awaited_ms: u64,
     /// The repeat to check and record, if an operator runs an invocation again with another input. It is absent below

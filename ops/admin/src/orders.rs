@@ -24,7 +24,7 @@ use super::invoke;
 use super::request::{self, Parameters};
 use abide_engine::engine::{Deployment, Engine, Order, SendOptions};
 
-/// The wait of a repeat whose failure needs no dead letter. Only exhausted attempts leave one after it.
+/// The time in which the operator who repeats a call sees its failure, so that it needs no dead letter.
 const REPEAT_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) fn routes() -> Router<Engine> {
@@ -149,7 +149,6 @@ async fn run_again(
         return Err(AdminError::conflict(reason));
     }
     let options = SendOptions {
-        // As in a restart, the repeat of a call leaves no dead letter for an error.
         awaited: if old.one_way { Duration::ZERO } else { REPEAT_WAIT },
         repeat: engine.plan_repeat(id, again).await?,
         ..SendOptions::default()

@@ -53,8 +53,10 @@ pub(crate) fn leave(
     cause: EndCause,
 ) -> Result<(), ReadError> {
     let Some(OutcomeKind::Failure(failure)) = &outcome.kind else { return Ok(()) };
-    let is_abandoned = row.sinks.is_empty() && txn.now() >= Millis(row.created_at).plus(row.awaited_ms);
-    let has_no_recipient = is_unobserved(row) || (cause == EndCause::Exhaustion && is_abandoned);
+    // An operator who has sent the request sees its outcome only during the wait.
+    let is_late = txn.now() >= Millis(row.created_at).plus(row.awaited_ms);
+    let is_abandoned = row.one_way || (cause == EndCause::Exhaustion && row.sinks.is_empty());
+    let has_no_recipient = is_unobserved(row) || (is_late && is_abandoned);
     // A restart that cannot continue ends like a killed invocation, but no operator has given up its work.
     let is_ordered = cause == EndCause::Order && !(row.replaces_letter && failure.has_code(CONFLICT));
     let is_edit = row.target.as_ref().is_some_and(|target| target.form() == Form::Edit);

@@ -162,7 +162,7 @@ fn restart_that_removed_the_letter_of_a_call_leaves_one() {
 
 #[test]
 fn awaited_request_and_its_restart_leave_no_letter() {
-    let mut world = failed(Invoke { awaited_ms: 100, ..message_to_flow(1) });
+    let mut world = failed(Invoke { awaited_ms: 2 * ENDED_AT, ..message_to_flow(1) });
     world.apply_request(5, order(Method::Restart, 50, Repeat { original: ended(1, None), superseded: None }));
     fail(&mut world, 50);
     assert!(letters(&world).is_empty());
@@ -170,6 +170,12 @@ fn awaited_request_and_its_restart_leave_no_letter() {
     let exhausted = Invoke { one_way: true, awaited_ms: 100, ..invoke(2, turn_on("k")) };
     world.apply(failed_call(exhausted, Next::Fail(true)));
     assert!(letters(&world).is_empty());
+}
+
+#[test]
+fn awaited_request_that_fails_after_the_wait_leaves_a_letter() {
+    let world = failed(Invoke { awaited_ms: 1, ..message_to_flow(1) });
+    assert_eq!(letters(&world), [bytes(id(1))]);
 }
 
 #[test]
