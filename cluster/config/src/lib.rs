@@ -156,8 +156,8 @@ pub struct Ingress {
     /// example `["https://app.example"]`. `*` allows all origins. The node's own origin needs no entry.
     pub origins: Vec<String>,
     /// Host names, without port, that requests may use besides `localhost` and IP addresses. Other names are refused to
-    /// prevent DNS rebinding. `*` allows all names. Beyond loopback, an empty list restricts only browsers that use
-    /// plain HTTP.
+    /// prevent DNS rebinding. `*` allows all names. Beyond loopback, only browsers are restricted, and with TLS only
+    /// if the list has a name.
     pub hosts: Vec<String>,
     /// PEM file with the listener's certificate chain. If it is set, the listener serves only HTTPS. The node reloads
     /// the file when it changes.

@@ -59,9 +59,9 @@ impl OriginPolicy {
     pub(crate) fn ingress(settings: &config::Ingress, addr: SocketAddr) -> Self {
         let host_check = if settings.hosts.iter().any(|host| host == ANY) {
             HostCheck::Off
-        } else if addr.ip().is_loopback() || !settings.hosts.is_empty() {
+        } else if addr.ip().is_loopback() {
             HostCheck::All
-        } else if settings.has_tls() {
+        } else if settings.has_tls() && settings.hosts.is_empty() {
             // The browser checks the name against the certificate.
             HostCheck::Off
         } else {
@@ -214,14 +214,14 @@ mod tests {
     }
 
     #[test]
-    fn host_is_checked_on_loopback_or_with_configured_names() {
+    fn host_of_a_plain_client_is_checked_only_on_loopback() {
         let ours = ["localhost", "LOCALHOST:8080", "a.localhost", "localhost.", "127.0.0.1:1", "10.0.0.1", "[::1]:80"];
         let foreign =
             ["", "evil.example", "localhost.evil.example:80", "notlocalhost", "localhost@evil.example", "a:b"];
         for (addr, names, any) in [
             ("127.0.0.1:8080", &[][..], false),
             ("[::1]:8080", &["Abide.internal"], false),
-            ("0.0.0.0:8080", &["Abide.internal"], false),
+            ("0.0.0.0:8080", &["Abide.internal"], true),
             ("0.0.0.0:8080", &[], true),
             ("10.0.0.1:8080", &[], true),
             ("127.0.0.1:8080", &["*"], true),
@@ -240,6 +240,11 @@ mod tests {
     #[test]
     fn browser_with_an_unknown_host_is_refused_on_a_wildcard_address() {
         let policy = ingress("0.0.0.0:8080", &[], &[]);
+        let with_name = ingress("0.0.0.0:8080", &["app.example"], &[]);
+        assert_eq!(
+            check(&with_name, &Method::GET, &[("host", "app.example"), ("user-agent", "Mozilla/5.0")]),
+            Ok(None)
+        );
         for (headers, is_browser) in [
             (&[("origin", "http://page.example:8080")][..], true),
             (&[("sec-fetch-site", "same-origin")], true),
@@ -248,8 +253,10 @@ mod tests {
             (&[("user-agent", "curl/8")], false),
             (&[("user-agent", "node"), ("accept-language", "*"), ("sec-fetch-mode", "cors")], false),
         ] {
-            let checked = check(&policy, &Method::GET, &[&[("host", "page.example:8080")], headers].concat());
-            assert_eq!(matches!(checked, Err(OriginError::Host { .. })), is_browser, "{headers:?}");
+            for policy in [&policy, &with_name] {
+                let checked = check(policy, &Method::GET, &[&[("host", "page.example:8080")], headers].concat());
+                assert_eq!(matches!(checked, Err(OriginError::Host { .. })), is_browser, "{headers:?}");
+            }
         }
         assert_eq!(check(&policy, &Method::GET, &[("host", "localhost"), ("user-agent", "Mozilla/5.0")]), Ok(None));
     }
