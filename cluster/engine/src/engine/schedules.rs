@@ -24,6 +24,7 @@ use super::OrderKey;
 use super::read::PartitionReader;
 use super::route::RequestRouter;
 use crate::clock;
+use crate::cluster::CodeName;
 use crate::request::{EngineError, Retention};
 use crate::schedule::{
     Runner, Schedule, ScheduleChange, ScheduleDetails, ScheduleWrite, check_name, is_same_job, zone_offset,
@@ -74,12 +75,14 @@ impl Schedules {
     /// Creates or replaces a schedule. A replaced schedule keeps its counters and its pause state.
     ///
     /// # Errors
-    /// Fails if the schedule is invalid or its handler is unknown, and with a conflict if a running program declares it
+    /// Fails if the schedule is invalid or its handler is unknown, and with a conflict if this program declares it
     /// otherwise.
     #[boxed]
     pub async fn put(&self, schedule: Schedule) -> Result<(), EngineError> {
         let name = schedule.name.clone();
-        self.write(&name, ScheduleWrite::Put { schedule, create_only: false, paused: None }, None).await
+        // In a rolling deploy, the previous build may still declare what this one puts.
+        let may_edit = !self.router.cluster().own_names().contains(CodeName::Schedule(&name));
+        self.store(&name, ScheduleWrite::Put { schedule, create_only: false, paused: None }, None, may_edit).await
     }
 
     /// Like [`Self::put`], but fails if the schedule exists.
