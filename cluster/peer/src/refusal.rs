@@ -87,7 +87,8 @@ impl std::fmt::Display for Refusal {
             Self::Overloaded => "the node takes no more connections or requests",
             Self::Unauthenticated => {
                 "nodes must authenticate each other in a cluster that requires tokens: on loopback, run all nodes as \
-                 one user with `auth.required`; otherwise give all nodes certificates with `peer.certs` and `peer.tls`"
+                 one user with `auth.required` and the same `XDG_CONFIG_HOME`; otherwise give all nodes \
+                 certificates with `peer.certs` and `peer.tls`"
             }
             Self::Unknown => "the other node, a newer build, gave a reason that this build does not know",
         })

@@ -87,6 +87,9 @@ pub(crate) enum InvocationsCommand {
         /// The code to run: `keep`, `latest`, or a version.
         #[arg(long, value_name = "WHICH")]
         deployment: Option<String>,
+        /// Run a single id once more although it was already repeated. `--yes` does not confirm that.
+        #[arg(long)]
+        again: bool,
     },
     /// Change the start time of scheduled invocations.
     Reschedule {
@@ -149,8 +152,8 @@ pub(crate) fn run(context: &CliContext, command: InvocationsCommand) -> Result<(
         }
         InvocationsCommand::Purge(chosen) => order(chosen, OrderRequest::new(InvocationOrder::Purge)),
         InvocationsCommand::PurgeJournal(chosen) => order(chosen, OrderRequest::new(InvocationOrder::PurgeJournal)),
-        InvocationsCommand::Restart { chosen, from, deployment } => {
-            order(chosen, OrderRequest { from, deployment, ..OrderRequest::new(InvocationOrder::Restart) })
+        InvocationsCommand::Restart { chosen, from, deployment, again } => {
+            order(chosen, OrderRequest { from, deployment, again, ..OrderRequest::new(InvocationOrder::Restart) })
         }
         InvocationsCommand::Reschedule { chosen, when: StartTimeArgs { at, delay } } => {
             order(chosen, OrderRequest { at, delay, ..OrderRequest::new(InvocationOrder::Reschedule) })

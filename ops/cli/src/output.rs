@@ -147,6 +147,11 @@ impl Console {
         let _ = writeln!(io::stderr().lock(), "{}", self.escape(text));
     }
 
+    /// Returns whether [`Self::confirm`] would ask a person.
+    pub(crate) fn can_ask(&self) -> bool {
+        !self.yes && io::stdin().is_terminal()
+    }
+
     /// Asks for confirmation of an irreversible or bulk operation.
     ///
     /// # Errors

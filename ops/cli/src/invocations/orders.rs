@@ -95,11 +95,13 @@ pub(super) struct OrderRequest {
     pub(super) from: Option<u32>,
     pub(super) at: Option<String>,
     pub(super) delay: Option<String>,
+    /// Whether a second repeat needs no question.
+    pub(super) again: bool,
 }
 
 impl OrderRequest {
     pub(super) fn new(verb: InvocationOrder) -> Self {
-        Self { verb, deployment: None, from: None, at: None, delay: None }
+        Self { verb, deployment: None, from: None, at: None, delay: None, again: false }
     }
 
     /// Returns the request for a batch, without its invocations.
@@ -174,7 +176,7 @@ pub(super) fn run(context: &CliContext, chosen: &SelectionArgs, order: &OrderReq
     if let ([id], None) = (chosen.ids.as_slice(), &filter)
         && outcome.first_error.as_ref().is_some_and(is_already_repeated)
     {
-        let latest = confirm_repeat(context, id)?;
+        let latest = confirm_repeat(context, id, order.again)?;
         outcome = OrderReport::default();
         outcome.add(context, id, &order.path(id).with("again", latest))?;
     }
@@ -186,7 +188,7 @@ fn is_already_repeated(error: &CliError) -> bool {
 }
 
 /// Shows the latest repeat of `id`, and asks whether to run it once more. Returns the id of that repeat.
-fn confirm_repeat(context: &CliContext, id: &str) -> Result<Option<String>, CliError> {
+fn confirm_repeat(context: &CliContext, id: &str, is_confirmed: bool) -> Result<Option<String>, CliError> {
     let describe = |id: &str| context.admin.get::<InvocationDetails>(&Path::of(["invocations", id]));
     let Some(latest) = describe(id)?.read().latest_repeat else { return Ok(None) };
     let status = match describe(&latest) {
@@ -195,7 +197,13 @@ fn confirm_repeat(context: &CliContext, id: &str) -> Result<Option<String>, CliE
         Err(error) => return Err(error),
     };
     context.output.note(&format!("{id} was already repeated. Its latest repeat is {} ({status}).", clean(&latest)));
-    context.output.confirm(&format!("Run {id} once more?"))?;
+    if !is_confirmed {
+        // A script passes `--yes` to every command, and its retry must not run the work twice.
+        if !context.output.can_ask() {
+            return Err(CliError::Usage(format!("Add --again to run {id} once more. Nothing was changed.")));
+        }
+        context.output.confirm(&format!("Run {id} once more?"))?;
+    }
     Ok(Some(latest))
 }
 

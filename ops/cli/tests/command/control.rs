@@ -55,11 +55,12 @@ fn second_restart_of_one_id_needs_a_confirmation_and_several_ids_get_none() {
     let is_confirmed = |fake: &FakeServer| fake.lines().iter().any(|line| line.contains("again="));
 
     let ran = fake.run(&["inv", "restart", "inv_1a"]);
-    assert!(ran.code == 2 && ran.err.contains("inv_1c") && ran.err.contains("--yes"), "{ran:?}");
+    assert!(ran.code == 2 && ran.err.contains("inv_1c") && ran.err.contains("--again"), "{ran:?}");
+    assert_eq!(fake.run(&["inv", "restart", "inv_1a", "-y"]).code, 2);
     assert_eq!(fake.run(&["inv", "restart", "inv_1a", "inv_1z", "-y"]).code, 1);
     assert!(!is_confirmed(&fake));
 
-    assert_eq!(fake.run(&["inv", "restart", "inv_1a", "-y"]).out, "inv_1a restarted as inv_1n\n");
+    assert_eq!(fake.run(&["inv", "restart", "inv_1a", "--again"]).out, "inv_1a restarted as inv_1n\n");
 }
 
 fn repeated_invocation() -> abide_api::InvocationDetails {

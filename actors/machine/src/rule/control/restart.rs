@@ -60,7 +60,8 @@ pub(super) fn restart(
         return Ok(Answer::Refused(failure));
     }
     if row.journal_len == 0 {
-        let text = format!("the journal of invocation {id} is not kept any more: invoke the handler anew");
+        let remedy = "redrive its dead letter if it has one, or else invoke the handler anew";
+        let text = format!("the journal of invocation {id} is not kept any more: {remedy}");
         return Ok(refusal::journal_gone(text));
     }
     if let Some(refusal) = erasure::refuse_copy(txn, &target) {
