@@ -112,7 +112,7 @@ impl Due {
 
     /// Proposes the runs of due schedules and repeating timers.
     pub(super) fn fire_schedules(&mut self, replicas: &mut Replicas, host: &HostQueue) -> Result<(), Fatal> {
-        self.repeating.fire(replicas)?;
+        self.repeating.fire(replicas, host)?;
         self.schedules.fire(replicas, host)
     }
 

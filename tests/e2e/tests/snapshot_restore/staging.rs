@@ -98,6 +98,27 @@ async fn copy_runs_new_calls_but_restored_work_only_after_its_release() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn copy_runs_a_restored_repeating_timer_only_after_its_release() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let original = production(&place).start();
+    assert_eq!(original.ingress.post("/Gate/bell/open").expect().await.status, 200);
+    original.stop();
+
+    let program = staging(&place);
+    let copy = program.start();
+    // The timer is due twice before this message.
+    copy.ingress.json("/Clock/tick/send?delay=3s", "new").expect().await;
+    lines(&program, "tick-new", 1).await;
+    let rings = || ledger::read(&program.ledger(), "ring").len();
+    assert_eq!(rings(), 0);
+
+    Cli::new(ABIDE, &copy).ok("resume Gate");
+    wait::until("the timer runs", || async { if rings() > 0 { Ok(()) } else { Err(()) } }).await;
+    copy.stop();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn joined_node_of_a_copy_holds_restored_work_and_saves_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path().display().to_string();

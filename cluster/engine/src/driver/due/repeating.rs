@@ -4,12 +4,14 @@ use std::collections::VecDeque;
 
 use abide_model::command::{Body, Command};
 use abide_model::effect::Work;
+use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{Invocations, Journals};
 use abide_model::view::View as _;
 
 use crate::clock;
 use crate::driver::fatal::{Fatal, check_read};
+use crate::driver::host::HostQueue;
 use crate::driver::replicas::Replicas;
 use crate::schedule::Runner;
 
@@ -40,7 +42,11 @@ impl DueRepeatingTimers {
     }
 
     /// Reads each timer again, because it may have changed or ended.
-    pub(super) fn fire(&mut self, replicas: &mut Replicas) -> Result<(), Fatal> {
+    pub(super) fn fire(&mut self, replicas: &mut Replicas, host: &HostQueue) -> Result<(), Fatal> {
+        if self.due.is_empty() {
+            return Ok(());
+        }
+        let copy = host.handle().containment().holds().copy_mark();
         let mut bytes = 0;
         while bytes < BYTES_PER_PASS_SOFT_MAX
             && let Some((id, at)) = self.due.pop_front()
@@ -52,6 +58,12 @@ impl DueRepeatingTimers {
             let view = replicas.view(partition);
             let Some(row) = check_read(partition, view.get::<Invocations>(&id))? else { continue };
             let Some(rule) = row.repeating_rule().filter(|rule| Millis(rule.due) <= at) else { continue };
+            // A run is a new invocation, which a copy for tests would not hold. The machine reports the timer again.
+            if let (Some(copy), Some(target)) = (&copy, &row.target)
+                && copy.holds_invocation(CodeSite::new(target, id), row.incarnation)
+            {
+                continue;
+            }
             let input = check_read(partition, view.get::<Journals>(&(id, 0)))?;
             let work = check_read(partition, Work::read(id, &row, input.as_ref()))?;
 

@@ -13,6 +13,14 @@ struct Gate {
 
 #[handlers]
 impl Gate {
+    fn open(&mut self, cx: &mut Turn) -> Result<(), Terminal> {
+        cx.object::<Self>(cx.key()).ring().set_repeating_timer("ring", "* * * * * *", "UTC")
+    }
+
+    fn ring(&mut self, _cx: &mut Turn) {
+        ledger::write("ring .").expect("the ledger can be written");
+    }
+
     /// Holds the key until it is released.
     async fn hold(&mut self, cx: &mut Flow) -> Result<String, Terminal> {
         let (id, value) = cx.awakeable::<String>();
