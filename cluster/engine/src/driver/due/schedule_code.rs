@@ -33,9 +33,14 @@ pub(super) fn is_undeclared(row: &ScheduleRow, active: u64, cluster: &Cluster) -
     let name = CodeName::Schedule(&definition.name);
 
     // The settings of a node may decide whether it declares a schedule, so the other nodes of the build count too.
-    let declares =
-        |status: &NodeStatus| (active == 0 || status.handlers_build == active) && status.names.contains(&name.hash());
-    !cluster.own_names().contains(name) && !has_program(cluster, declares)
+    let declares = |status: &NodeStatus| status.names.contains(&name.hash());
+    let is_declared_elsewhere = if active == 0 {
+        has_program(cluster, declares)
+    } else {
+        // An outage of such a node, however long, is no deploy.
+        cluster.statuses().values().any(|report| report.status.handlers_build == active && declares(&report.status))
+    };
+    !cluster.own_names().contains(name) && !is_declared_elsewhere
 }
 
 /// Returns whether a schedule has only one time, and some node declares it. Skipping that time would end it for good.
