@@ -136,6 +136,17 @@ fn build_that_returns_after_a_rollback_is_compared_with_the_new_objects() {
 }
 
 #[test]
+fn renamed_type_that_returns_after_a_rollback_is_compared_with_the_new_objects() {
+    let purse = || release!("Purse" () { owner: String, balance: i64 });
+    first().into_world().run(async |world| {
+        world.deploy(purse().into_world()).await;
+        world.deploy(first().into_world()).await;
+        set(&world.client(), "a", json!({"balance": 100})).await;
+        assert_eq!(refused(&world, purse()), ["Wallet"]);
+    });
+}
+
+#[test]
 fn migrate_excuses_only_the_fields_that_it_converts() {
     with_balance(async |world| {
         assert_eq!(refused(&world, release!((migrate = to_cents) { holder: String, cents: i64 })), ["Wallet.owner"]);

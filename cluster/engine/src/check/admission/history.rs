@@ -28,6 +28,10 @@ pub(crate) struct TypeHistory {
     has_unknown_forms: bool,
     /// Whether a build has accepted the loss of the whole type.
     is_abandoned: bool,
+    /// A type that has taken the place of this one, which had no objects then.
+    successor: Option<String>,
+    /// Whether a build has bound this type since, so that it may have objects now.
+    has_returned: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,6 +101,18 @@ impl TypeHistory {
     /// Keeps the missing type from stopping later builds.
     pub(super) fn abandon(&mut self) {
         self.is_abandoned = true;
+        self.successor = None;
+    }
+
+    /// Records that `successor` was admitted in the place of this type, because it has no objects.
+    pub(super) fn replace_with(&mut self, successor: &str) {
+        self.successor = Some(successor.to_owned());
+        self.has_returned = false;
+    }
+
+    /// Returns whether a rollback has undone the replacement of this type with `successor`.
+    pub(super) fn has_returned_from(&self, successor: &str) -> bool {
+        self.has_returned && self.successor.as_deref() == Some(successor)
     }
 
     /// Returns whether a type of another name has at least half of this one's fields and handlers.
@@ -160,6 +176,7 @@ impl TypeHistory {
             self.forms[..age].iter_mut().for_each(|later| later.needs_review |= has_settled);
         }
         self.is_abandoned = false;
+        self.has_returned = self.successor.is_some();
         for accepted in &mut self.forms {
             // `migrate` may still read the members that its struct lacks.
             let retired = if form.has_migrate { BTreeSet::new() } else { retired_members(&accepted.form, form) };

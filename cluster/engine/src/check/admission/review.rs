@@ -45,7 +45,9 @@ impl BuildTypes {
 
     /// Returns whether the cluster has run each of these forms before.
     pub(super) fn is_in(&self, histories: &TypeHistories) -> bool {
-        self.types.iter().all(|(name, bound)| histories.get(name).is_some_and(|history| history.admits(&bound.form)))
+        let admits =
+            |(name, bound): (&String, &BoundType)| histories.get(name).is_some_and(|it| it.admits(&bound.form));
+        self.types.iter().all(admits) && self.renamed_types(histories).is_empty()
     }
 
     /// Makes these forms the latest ones, without a comparison.
@@ -87,6 +89,8 @@ impl BuildTypes {
         for (old_name, successor) in self.renamed_types(&histories) {
             if has_objects(source, &old_name).await? {
                 faults.push(TypeFault::of_rename(&old_name, successor.descriptor()));
+            } else if let Some(history) = histories.get_mut(&old_name) {
+                history.replace_with(&successor.descriptor().name);
             }
         }
         if !faults.is_empty() {
@@ -106,7 +110,8 @@ impl BuildTypes {
             if has_code || self.accepts(name) {
                 continue;
             }
-            let mut added = self.types.iter().filter(|(added, _)| !histories.contains_key(*added));
+            let is_added = |added: &str| !histories.contains_key(added) || history.has_returned_from(added);
+            let mut added = self.types.iter().filter(|(added, _)| is_added(added));
             if let Some((_, bound)) = added.find(|(_, bound)| history.resembles(&bound.form, &bound.handlers)) {
                 renamed.push((name.clone(), Arc::clone(&bound.code)));
             }
