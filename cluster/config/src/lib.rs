@@ -265,8 +265,9 @@ pub struct Snapshot {
     /// Destination of snapshots: `s3://bucket/prefix?region=...&endpoint=...`, `gs://bucket/prefix`,
     /// `az://container/prefix?account=...` or a folder. Use the same value on all nodes. Empty turns snapshots off.
     pub to: String,
-    /// What a node with an empty data folder does if it finds backups and no cluster to join. With `never`, it exits.
-    /// With `if-empty`, a single node restores the newest backup. With `start-empty`, it founds an empty cluster.
+    /// The action of a node with an empty data folder that finds backups and no cluster to join. With `never`, it
+    /// exits. With `if-empty`, a single node restores the newest backup. With `start-empty`, it founds an empty
+    /// cluster.
     pub restore: StartupRestore,
     /// Maximum time that a stopping single node takes to save its last snapshots. 0 saves none.
     #[serde(with = "units::duration")]
