@@ -152,7 +152,8 @@ async fn missing_end(
     let cuts = repository.cuts().await?;
     let is_later =
         |other: &&WholeCut| other.founded_at == cut.founded_at && other.number > cut.number && other.ended_at > wanted;
-    let later = cuts.all_whole().iter().find(is_later).filter(|_| after < wanted);
+    // The next cut of an idle cluster may reach the store before the segment that proves the idle time.
+    let later = cuts.all_whole().iter().find(is_later).filter(|later| after < wanted && !replay.leads_to(later));
     Ok(later.map(|later| hole(format!("the cluster still ran at {}", later.ended_at))))
 }
 

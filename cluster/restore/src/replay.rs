@@ -199,6 +199,11 @@ impl Replay {
         self.spool.has_repeated_dates()
     }
 
+    /// Returns whether the download has every entry before `cut`.
+    pub(crate) fn leads_to(&self, cut: &WholeCut) -> bool {
+        cut.snapshots.values().all(|id| self.spool.end_of(id.partition).is_none_or(|end| end >= id.index))
+    }
+
     pub(crate) fn applied_entries(&self) -> u64 {
         self.applied_entries
     }

@@ -15,6 +15,15 @@ pub(super) struct ClockReading {
 }
 
 impl ClockReading {
+    /// Returns the last reading that the store shows. A step back may have a mark, but no segment after it.
+    pub(super) fn stored(last_segment: SegmentTime, gaps: &[LogGap]) -> Self {
+        let follows_segment = |gap: &&LogGap| gap.is_clock_step && gap.until > last_segment.order;
+        let step =
+            gaps.iter().filter(follows_segment).max_by_key(|gap| gap.cut).filter(|_| !last_segment.is_repeated());
+        let time = step.map_or(last_segment, |step| SegmentTime { order: step.until, date: step.from });
+        Self { time, read_at: None }
+    }
+
     /// Returns the period that the clock has stepped over, if it shows `next` at `now`.
     pub(super) fn step_to(self, next: SegmentTime, now: Instant) -> Option<LogGap> {
         let last = self.time;
@@ -69,6 +78,17 @@ mod tests {
         assert_eq!(step((100, 100), Some(90), (160, 160)), Some((70, 190)));
         assert_eq!(step((100, 100), None, (100, 42)), Some((42, 100)));
         assert_eq!(step((100, 100), Some(2), (500, 102)), Some((100, 500)));
+    }
+
+    #[test]
+    fn restart_after_a_mark_without_a_segment_finds_the_step_forward() {
+        let mark = LogGap::clock_step(Millis(40_000), Millis(102_000));
+        let step = |last_segment: u64| {
+            let reading = ClockReading::stored(Millis(last_segment).into(), &[mark]);
+            reading.step_to(Millis(110_000).into(), Instant::now())
+        };
+        assert_eq!(step(100_000), Some(LogGap::clock_step(Millis(40_000), Millis(110_000))));
+        assert_eq!(step(104_000), None);
     }
 
     #[test]

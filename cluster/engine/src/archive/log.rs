@@ -198,12 +198,14 @@ impl LogUploader<'_> {
         let founded_at = cluster.log_name().unwrap_or_default();
         let mut groups = self.archive.led();
         self.search_ends(repository, founded_at, &groups).await?;
-        if groups.is_empty() {
-            self.reading = None;
-        } else if self.reading.is_none() {
+        if !groups.is_empty() && self.reading.is_none() {
             self.continue_last_segment(repository, founded_at).await?;
         }
         self.send(repository, founded_at).await?;
+        // A former leader has now read its clock once more. Its successor may find a follower's upload, with new dates.
+        if groups.is_empty() {
+            self.reading = None;
+        }
         groups.extend(self.overdue(&groups));
         self.missing.retain(|id, saved| cluster.log_mark(*id).is_some_and(|mark| mark.index == saved.index));
         // During a backlog, the group that lags most goes first.
@@ -236,8 +238,9 @@ impl LogUploader<'_> {
     async fn continue_last_segment(&mut self, repository: &Repository, founded_at: u64) -> Result<(), SnapshotError> {
         let cluster = &self.archive.0.cluster;
         let time = repository.last_segment(founded_at).await?.unwrap_or_else(|| cluster.segment_time());
+        let gaps = repository.gaps(founded_at).await?;
         cluster.raise_segment_order(time.order);
-        self.reading = Some(ClockReading { time, read_at: None });
+        self.reading = Some(ClockReading::stored(time, &gaps));
         Ok(())
     }
 

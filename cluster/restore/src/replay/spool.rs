@@ -368,6 +368,11 @@ impl LogSpool {
         self.chains.get(&partition).map(|chain| chain.complete_at)
     }
 
+    /// Returns the index of the partition's last downloaded entry.
+    pub(super) fn end_of(&self, partition: PartitionId) -> Option<u64> {
+        self.chains.get(&partition).map(|chain| chain.end)
+    }
+
     pub(super) fn entries(&self) -> u64 {
         self.chains.values().map(|chain| chain.end - chain.start).sum()
     }

@@ -155,7 +155,7 @@ async fn clock_that_was_briefly_far_behind_leaves_the_earlier_moments() {
     log.step_to(5_130).await;
     log.save_cut().await;
     log.run_until(5_150).await;
-    assert_eq!(log.ranges().await, [(100, 120), (5_000, 5_100), (5_130, 5_150)]);
+    assert_eq!(log.ranges().await, [(100, 120), (5_000, 5_070), (5_130, 5_150)]);
     assert_eq!(log.restore(Some(5_055)).await, Ok((6, 5_055)));
 }
 
@@ -178,4 +178,27 @@ async fn moment_that_occurred_twice_is_restored_from_the_later_cuts() {
     log.save_cut().await;
     log.run_until(1_160).await;
     assert_eq!(log.restore(Some(1_155)).await, Ok((log.index - 1, 1_155)));
+}
+
+#[tokio::test]
+async fn moment_that_the_clock_has_not_reached_again_is_restored_from_the_earlier_cuts() {
+    let mut log = SteppedLog::start(5_000, false).await;
+    log.run_until(5_100).await;
+    log.step_to(1_000).await;
+    log.save_cut().await;
+    log.run_until(1_050).await;
+    assert_eq!(log.restore(Some(5_055)).await, Ok((6, 5_055)));
+}
+
+#[tokio::test]
+async fn moment_before_two_steps_back_and_a_return_is_restored_from_its_own_cut() {
+    let mut log = SteppedLog::start(5_000, false).await;
+    log.run_until(5_100).await;
+    for second in [3_000, 1_000, 6_000] {
+        log.step_to(second).await;
+        log.save_cut().await;
+        log.run_until(second + 20).await;
+    }
+    assert_eq!(log.restore(Some(5_055)).await, Ok((6, 5_055)));
+    assert_eq!(log.ranges().await, [(1_000, 1_020), (6_000, 6_020)]);
 }

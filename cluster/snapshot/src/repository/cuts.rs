@@ -10,7 +10,7 @@ use std::{
 use abide_model::id::{Millis, PartitionId};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-use super::{LogGap, REQUESTS_MAX, Repository};
+use super::{LOG_SKEW_MS, LogGap, REQUESTS_MAX, Repository};
 use crate::{SnapshotError, SnapshotId};
 
 /// The moment that stands for the newest state.
@@ -70,6 +70,8 @@ pub struct CutIndex {
     range_starts: BTreeSet<u64>,
     /// The recorded steps of clocks. Empty while the times of the cuts ascend.
     clock_steps: Vec<LogGap>,
+    /// The date of the newest segment. It is read only together with the steps.
+    last_upload_date: Option<Millis>,
 }
 
 impl CutIndex {
@@ -108,7 +110,16 @@ impl CutIndex {
         let mut ends: Vec<_> = entries.values().filter(|entry| cuts.get(&entry.cut).is_some_and(is_whole)).collect();
         ends.sort_by_key(|entry| entry.created_at);
         let ends = ends.into_iter().map(|entry| (entry.cut, *entry)).collect();
-        Self { partitions, whole, unneeded, entries, ends, range_starts: BTreeSet::new(), clock_steps: Vec::new() }
+        Self {
+            partitions,
+            whole,
+            unneeded,
+            entries,
+            ends,
+            range_starts: BTreeSet::new(),
+            clock_steps: Vec::new(),
+            last_upload_date: None,
+        }
     }
 
     /// Returns the time by which each whole cut was taken, oldest first.
@@ -133,13 +144,30 @@ impl CutIndex {
     pub fn taken_by(&self, moment: Millis) -> impl Iterator<Item = &WholeCut> {
         let mut cuts = Vec::from_iter(self.whole.iter().filter(|cut| cut.ended_at <= moment));
         if moment != LATEST {
-            cuts.sort_by_key(|cut| {
-                let reaches_moment = !self.clock_steps.iter().any(|step| step.hides(cut, moment));
+            let reaching = self.reaching(moment);
+            cuts.sort_by_cached_key(|cut| {
                 let earlier_steps = self.clock_steps.iter().filter(|step| step.precedes(cut)).count();
-                (reaches_moment, earlier_steps, cut.ended_at)
+                let is_hidden = self.clock_steps.iter().any(|step| step.hides(cut, moment));
+                (reaching.contains(&cut.number).then_some(earlier_steps), !is_hidden, cut.ended_at)
             });
         }
         cuts.into_iter().rev()
+    }
+
+    /// Returns the numbers of the cuts whose clock ran on until `moment` without a step, if any clock has stepped.
+    fn reaching(&self, moment: Millis) -> BTreeSet<u64> {
+        let steps = &self.clock_steps;
+        if steps.is_empty() {
+            return BTreeSet::new();
+        }
+        let cuts = Vec::from_iter(&self.whole);
+        let (backdated, sound): (Vec<&WholeCut>, Vec<_>) = cuts.iter().partition(|cut| cut.is_backdated(&cuts, steps));
+        let awaits_mark = backdated.iter().any(|cut| cut.range_end(&cuts, steps).is_none());
+        // The newest clock may not have returned to the moment yet.
+        let open_end = self.last_upload_date.filter(|_| !awaits_mark).map(|date| date.plus(LOG_SKEW_MS));
+
+        let reaches = |cut: &&WholeCut| cut.range_end(&cuts, steps).or(open_end).is_some_and(|end| moment <= end);
+        sound.into_iter().filter(reaches).map(|cut| cut.number).collect()
     }
 
     /// Returns the time of the first whole cut after `moment`.
@@ -226,6 +254,7 @@ impl Repository {
         if index.whole.iter().any(|cut| cut.ended_at < cut.latest_date_before) {
             for founded_at in self.logs().await? {
                 index.clock_steps.extend(self.gaps(founded_at).await?.into_iter().filter(|gap| gap.is_clock_step));
+                index.last_upload_date = self.last_segment(founded_at).await?.map(|time| time.date);
             }
         }
         self.cut_cache.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&index.entries);

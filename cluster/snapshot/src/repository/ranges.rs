@@ -1,11 +1,12 @@
 //! The periods in which every moment can be restored.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
 
-use super::{CutIndex, LOG_SEARCH_DEPTH, LogGap, Repository, WholeCut};
+use super::{CLOCK_STEP_MS_MIN, CutIndex, LOG_SEARCH_DEPTH, LOG_SKEW_MS, LogGap, Repository, WholeCut};
 use crate::SnapshotError;
 
 /// The time within which all leaders begin a new log.
@@ -122,9 +123,9 @@ fn cuts_of(whole: &[WholeCut], founded_at: u64) -> Vec<&WholeCut> {
 fn ranges(cuts: &[&WholeCut], gaps: &[LogGap]) -> Vec<LogRange> {
     let mut ranges: Vec<LogRange> = Vec::new();
     let mut last_end = None;
-    for cut in cuts.iter().filter(|cut| cut.is_logged(gaps)) {
+    for cut in cuts.iter().filter(|cut| cut.is_logged(gaps) && !cut.is_backdated(cuts, gaps)) {
         let from = cut.ended_at;
-        let end = gaps.iter().filter(|gap| !gap.precedes(cut)).map(|gap| end_at_gap(cut, gap, cuts)).min();
+        let end = cut.range_end(cuts, gaps);
         if last_end == Some(end) || end.is_some_and(|end| end <= from) {
             continue;
         }
@@ -147,13 +148,32 @@ fn ranges(cuts: &[&WholeCut], gaps: &[LogGap]) -> Vec<LogRange> {
     ranges
 }
 
-/// Returns the last moment that `cut` restores before a later `gap`.
-fn end_at_gap(cut: &WholeCut, gap: &LogGap, cuts: &[&WholeCut]) -> Millis {
-    if !gap.is_clock_step || gap.begins_after(cut) {
-        return gap.from;
+impl WholeCut {
+    /// Returns the last moment that this cut surely restores, or `None` if none of the `gaps` follows it.
+    pub(super) fn range_end(&self, cuts: &[&Self], gaps: &[LogGap]) -> Option<Millis> {
+        // If the clock has stepped back beyond this cut, the cuts before the step show how far it had run. The entries
+        // around the last one may have been uploaded after the step, with wrong dates.
+        let numbers = self.number..=*self.numbers_between(gaps).end();
+        let dates = cuts.iter().filter(|other| numbers.contains(&other.number)).map(|other| other.created_at.0);
+        let before_step = Millis(dates.max().unwrap_or_default().saturating_sub(LOG_SKEW_MS));
+
+        let end_at = |gap: &LogGap| if !gap.is_clock_step || gap.begins_after(self) { gap.from } else { before_step };
+        gaps.iter().filter(|gap| !gap.precedes(self)).map(end_at).min()
     }
-    // The clock has stepped back beyond this cut. The cuts before the step show how far it had run.
-    cuts.iter().filter(|other| !gap.precedes(other)).map(|other| other.created_at).fold(gap.from, Millis::max)
+
+    /// Returns whether a clock had stepped back when this cut was taken, although no mark of that step precedes it.
+    pub(super) fn is_backdated(&self, cuts: &[&Self], gaps: &[LogGap]) -> bool {
+        let numbers = *self.numbers_between(gaps).start()..self.number;
+        let is_later = |other: &Self| other.ended_at > self.ended_at.plus(CLOCK_STEP_MS_MIN);
+        cuts.iter().any(|other| numbers.contains(&other.number) && is_later(other))
+    }
+
+    /// Returns the numbers of the cuts that no mark separates from this one.
+    fn numbers_between(&self, gaps: &[LogGap]) -> RangeInclusive<u64> {
+        let marked = || gaps.iter().filter_map(|gap| gap.cut);
+        let first = marked().filter(|number| *number < self.number).max().map_or(0, |number| number + 1);
+        first..=marked().filter(|number| *number >= self.number).min().unwrap_or(u64::MAX)
+    }
 }
 
 #[cfg(test)]
