@@ -5,11 +5,13 @@
 
 mod search;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use abide_api::input::{duration, time_or_utc};
 use abide_api::{CONDITIONS, Column, Finish, Invocation, Status, status_named};
+use abide_model::concealment::conceal;
 use abide_model::id::{InvocationId, Millis};
 
 use crate::sorted::{Condition, Summary};
@@ -49,6 +51,7 @@ pub struct Filter {
     pub(crate) skips_cancelled: bool,
     /// Whether invocations that were already repeated are left out. Only unsorted scans apply this.
     pub(crate) skips_repeated: bool,
+    conceals_causes: bool,
 }
 
 /// A syntax error in a filter.
@@ -208,6 +211,17 @@ impl Filter {
         self
     }
 
+    /// Matches failures as the roles below `operate` see them, so that no search reveals a cause.
+    #[must_use]
+    pub fn concealing_causes(self, conceals_causes: bool) -> Self {
+        Self { conceals_causes, ..self }
+    }
+
+    /// Returns the text of a failure as the filter's author may see it.
+    pub(crate) fn shown<'a>(&self, error: &'a str) -> Cow<'a, str> {
+        if self.conceals_causes { conceal(error) } else { Cow::Borrowed(error) }
+    }
+
     /// Makes the condition `deployment` match an unpinned invocation, such as a turn, by the deployment of its service.
     #[must_use]
     pub fn with_deployments(mut self, by_service: impl FnOnce() -> BTreeMap<String, String>) -> Self {
@@ -231,10 +245,10 @@ impl Filter {
     /// Returns whether an invocation matches at time `now`.
     pub(crate) fn matches(&self, id: InvocationId, it: &Invocation, now: Millis) -> bool {
         let last = it.last_failure.as_ref().map(|failure| failure.message.as_str());
-        let error = it.completion_failure.as_deref().or(last).unwrap_or_default();
+        let error = self.shown(it.completion_failure.as_deref().or(last).unwrap_or_default());
         let [key, schedule, idempotency_key] =
             [&it.target_service_key, &it.schedule, &it.idempotency_key].map(|text| text.as_deref().unwrap_or_default());
-        let texts = [it.target.as_str(), error, schedule, idempotency_key];
+        let texts = [it.target.as_str(), &error, schedule, idempotency_key];
         self.has_status(it.status, it.completion_result)
             && self.has_time(it.created_at.0, now)
             && self.has_id(id)
@@ -249,15 +263,17 @@ impl Filter {
 
     /// Like [`Filter::matches`], without the conditions on columns.
     pub(crate) fn admits(&self, it: &Summary, now: Millis) -> bool {
+        let is_found = |search: &SearchText| {
+            let [target, error, schedule, idempotency_key] = it.searched();
+            let error = self.shown(error);
+            search.matches(it.id(), it.service(), it.handler(), [target, &error, schedule, idempotency_key])
+        };
         self.has_status(it.status, it.finish)
             && self.has_time(Millis(it.created_at), now)
             && self.has_id(it.id())
             && self.key_prefix.as_ref().is_none_or(|prefix| it.key().starts_with(prefix))
-            && self.error.as_ref().is_none_or(|part| it.error().contains(part))
-            && self
-                .search
-                .as_ref()
-                .is_none_or(|search| search.matches(it.id(), it.service(), it.handler(), it.searched()))
+            && self.error.as_ref().is_none_or(|part| self.shown(it.error()).contains(part))
+            && self.search.as_ref().is_none_or(is_found)
     }
 
     /// Returns the conditions on columns, or `None` if summaries lack one of the columns.

@@ -41,6 +41,13 @@ pub fn conceal(text: &str) -> Cow<'_, str> {
     Cow::Owned(format!("{kept}{code}{NOTICE}"))
 }
 
+/// Like [`conceal`], for a value of a failure's metadata. The JSON of a handler's own error may hold a copy of the text.
+#[must_use]
+pub fn conceal_in_metadata(value: &str) -> String {
+    let is_json = value.starts_with(['{', '[', '"']);
+    if is_json { conceal_strings(value) } else { conceal(value).into_owned() }
+}
+
 /// Conceals the cause in each string of `json`. It parses nothing else, so numbers and members stay exactly as they are.
 fn conceal_strings(json: &str) -> String {
     let mut concealed = String::with_capacity(json.len());
@@ -78,9 +85,7 @@ impl Failure {
         }
         self.metadata.retain(|entry| entry.key != VALUES_METADATA);
         for entry in &mut self.metadata {
-            // The JSON of a handler's own error may hold a copy of the text.
-            let is_json = entry.value.starts_with(['{', '[', '"']);
-            entry.value = if is_json { conceal_strings(&entry.value) } else { conceal(&entry.value).into_owned() };
+            entry.value = conceal_in_metadata(&entry.value);
         }
     }
 }

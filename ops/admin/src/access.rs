@@ -1,5 +1,6 @@
 //! Checks each request against the role of its route, and records it in the audit log.
 
+mod causes;
 mod job;
 mod record;
 mod redact;
@@ -70,8 +71,14 @@ pub(super) async fn check(State(access): State<Authenticator>, request: Request,
             access.flush_audit().await;
             response
         }
-        Some(identity) if !identity.role.includes(Role::Read) && rule.needs_redaction() => {
-            redact::response(response).await
+        Some(identity) if !identity.has_role(Role::Operate) && rule.may_quote_failures() => {
+            let edit = |document: &mut _| {
+                causes::conceal_all(document);
+                if !identity.role.includes(Role::Read) {
+                    redact::remove_payloads(document);
+                }
+            };
+            redact::response(response, edit).await
         }
         _ => response,
     }

@@ -14,7 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::answer::{self, AdminError};
-use super::invoke::{Operator, may_read_random_secrets};
+use super::invoke::{Operator, may_read_secrets};
 use super::request::Parameters;
 
 /// The service that reports name while the types of all services are described. A hold on it stops no handler.
@@ -44,7 +44,7 @@ async fn page(
     let page = export_page(&engine, PartitionId(number), from.unwrap_or_default().into()).await;
     let mut page =
         page.map_err(|cause| AdminError::new(StatusCode::SERVICE_UNAVAILABLE, error::NO_LEADER, cause.to_string()))?;
-    if !may_read_random_secrets(&operator) {
+    if !may_read_secrets(&operator) {
         page.withhold_random_secrets();
     }
     Ok(([(header::CONTENT_TYPE, "application/x-protobuf")], page.to_bytes()).into_response())

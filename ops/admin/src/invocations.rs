@@ -10,7 +10,7 @@ use axum::response::Response;
 use axum::routing::get;
 
 use super::answer::{self, AdminError};
-use super::invoke::{Operator, may_read_random_secrets};
+use super::invoke::{Operator, may_read_secrets};
 use super::request::{self, Parameters};
 
 pub(super) fn routes() -> Router<Engine> {
@@ -21,7 +21,12 @@ pub(super) fn routes() -> Router<Engine> {
         .route("/invocations/{id}/recording", get(record))
 }
 
-async fn list(State(engine): State<Engine>, parameters: Parameters) -> Result<Response, AdminError> {
+async fn list(
+    State(engine): State<Engine>,
+    operator: Operator,
+    parameters: Parameters,
+) -> Result<Response, AdminError> {
+    let conceals_causes = !may_read_secrets(&operator);
     let filter = parameters.get("filter").unwrap_or_default();
     let after = parameters.get("after");
     let filter = request::with_stored_names(&engine, &filter);
@@ -30,12 +35,10 @@ async fn list(State(engine): State<Engine>, parameters: Parameters) -> Result<Re
     // A cursor continues its own kind of list.
     let sort = parameters.parse("sort", str::parse::<Sort>)?.or_else(|| Some(after?.parse::<SortCursor>().ok()?.sort));
     let mut page = match sort.filter(|_| after.is_none_or(|after| after.parse::<Cursor>().is_err())) {
-        Some(sort) => engine.search().find(&filter, sort, limit, after).await?,
+        Some(sort) => engine.search().find(&filter, conceals_causes, sort, limit, after).await?,
         None => {
-            let page = engine
-                .inspection()
-                .list(request::filter(&filter)?, limit, after.map(request::cursor).transpose()?)
-                .await?;
+            let filter = request::filter(&filter)?.concealing_causes(conceals_causes);
+            let page = engine.inspection().list(filter, limit, after.map(request::cursor).transpose()?).await?;
             Invocations {
                 invocations: page.items,
                 next: page.next.map(|next| next.to_string()),
@@ -111,7 +114,7 @@ async fn record(
     let Some(mut recording) = engine.inspection().recording(id).await? else {
         return Err(AdminError::not_found(format!("there is no unfinished flow with the id '{id}'")));
     };
-    if !may_read_random_secrets(&operator)
+    if !may_read_secrets(&operator)
         && let Some(input) = recording.journal.first_mut()
         && let Some(payload) = Input::withhold_secret(&input.payload.0)
     {

@@ -32,8 +32,8 @@ const RETENTION_MIN: Duration = Duration::from_secs(10 * 60);
 /// The verified sender of a request, or `None` if the node requires no token.
 pub(super) type Operator = Option<Extension<Arc<Identity>>>;
 
-/// Returns whether the sender may read the secrets of invocations, which predict their random numbers.
-pub(super) fn may_read_random_secrets(operator: &Operator) -> bool {
+/// Returns whether the sender may read the secrets of random numbers, and the causes of failures.
+pub(super) fn may_read_secrets(operator: &Operator) -> bool {
     operator.as_ref().is_none_or(|Extension(identity)| identity.has_role(abide_api::Role::Operate))
 }
 

@@ -130,7 +130,10 @@ impl Scan {
     fn append<'a>(&mut self, cell: &dyn Fn(usize) -> Cell<'a>) -> Result<(), SqlError> {
         let mut bytes = 0;
         for (builder, index) in self.builders.iter_mut().zip(&self.request.columns) {
-            let cell = cell(*index);
+            let cell = match (cell(*index), self.request.table.columns[*index].conceal) {
+                (Cell::Text(text), Some(conceal)) => conceal(&text).into_owned().into(),
+                (cell, _) => cell,
+            };
             bytes += match &cell {
                 Cell::Text(text) => text.len(),
                 Cell::Binary(binary) => binary.len(),

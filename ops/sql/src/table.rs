@@ -38,11 +38,13 @@ pub struct SqlColumn {
     pub kind: ColumnType,
     /// The role that the caller lacks for using this column in any part of a query.
     pub missing_role: Option<&'static str>,
+    /// Removes from each text what the caller may not read, before any part of a query sees it.
+    pub conceal: Option<fn(&str) -> Cow<'_, str>>,
 }
 
 impl SqlColumn {
     pub fn new(name: impl Into<String>, kind: ColumnType) -> Self {
-        Self { name: name.into(), kind, missing_role: None }
+        Self { name: name.into(), kind, missing_role: None, conceal: None }
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use abide_api::{Identity, Role};
 use abide_engine::engine::{Engine, PartitionTables};
 use abide_engine::request::Freshness;
+use abide_model::concealment::conceal;
 use abide_model::id::{InvocationId, PartitionId, PartitionKey};
 use abide_model::protocol::Failure;
 use abide_model::protocol::scope::Scope;
@@ -23,6 +24,8 @@ use tokio::runtime::Handle;
 const LOOKUPS_MAX: usize = 50_000;
 /// Pointers that a scan of results skips between two checks of its pace.
 const PACE_POINTERS: u64 = 1_024;
+/// The columns that hold a [`failure_cell`].
+const FAILURE_COLUMNS: &[&str] = &["completion_failure", "failure", "last_failure"];
 
 /// The name and type of a column, and its value in a row of type `R`.
 pub(super) type ColumnSpec<R> = (&'static str, ColumnType, for<'a> fn(&'a R) -> Cell<'a>);
@@ -55,7 +58,9 @@ impl TableSource {
         payloads: &[&str],
         read: impl Fn(&Self, &mut Scan) -> ScanResult + Send + Sync + 'static,
     ) -> Table {
+        let conceals_causes = self.identity.as_ref().is_some_and(|identity| !identity.has_role(Role::Operate));
         let columns = columns.iter().map(|(name, kind, _)| SqlColumn {
+            conceal: if conceals_causes && FAILURE_COLUMNS.contains(name) { Some(conceal) } else { None },
             missing_role: self.missing(Role::Read).filter(|_| payloads.contains(name)),
             ..SqlColumn::new(*name, *kind)
         });

@@ -156,6 +156,35 @@ async fn entries_of_collections_are_read_by_range() {
 }
 
 #[tokio::test]
+async fn view_role_neither_reads_nor_finds_a_cause() {
+    let program = Program::new(&e2e::program::link(BANK, "customers")).env("ABIDE_AUTH__REQUIRED", "true");
+    let process = program.start();
+    let first =
+        wait::until("the first token exists", || async { std::fs::read_to_string(program.data().join("admin-token")) })
+            .await;
+    let with = |request: Sent, token: &str| request.header("authorization", format!("Bearer {}", token.trim()));
+    let create = process.admin.json("/tokens", json!({ "name": "viewer", "role": "view" }));
+    let view = with(create, &first).expect().await.field("token");
+    let message = process.ingress.json("/Customer/a/refuse/send", "handler panicked: PASSWORD");
+    with(message, &first).expect().await.invocation();
+
+    for (table, column) in [("dead_letters", "failure"), ("sys_invocation", "completion_failure")] {
+        let count = async |token: &str, part: &str| {
+            let text = format!("SELECT count(*) FROM {table} WHERE {column} LIKE '%{part}%'");
+            with(query(&process.admin, &text), token).expect().await.field("rows")
+        };
+        wait::until("the failure is stored", || async {
+            let found = count(&first, "PASSWORD").await;
+            if found == json!([[1]]) { Ok(()) } else { Err(found) }
+        })
+        .await;
+        assert_eq!(count(view.as_str().unwrap(), "PASSWORD").await, json!([[0]]), "{table}");
+        assert_eq!(count(view.as_str().unwrap(), "only operators").await, json!([[1]]), "{table}");
+    }
+    process.stop();
+}
+
+#[tokio::test]
 async fn view_role_reads_no_payloads() {
     let program = Program::new(BANK).env("ABIDE_AUTH__REQUIRED", "true");
     let process = program.start();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use abide_api::{ErrorGroup, Finish, Invocation, Matches, Sort, Status};
 use abide_model::id::{InvocationId, Millis};
-use abide_model::table::{Completions, Invocations, Table};
+use abide_model::table::{Completions, Invocations, Table, fixed_part};
 use abide_model::view::ReadError;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -273,7 +273,8 @@ impl Selector {
     fn count_error(&mut self, summary: &Summary) {
         let service = summary.service();
         let handler = summary.handler();
-        let text = summary.cause();
+        let error = self.query.filter.shown(summary.error());
+        let text = if error == summary.error() { summary.cause() } else { fixed_part(&error) };
         self.name.clear();
         self.name.extend([service, "/", handler, "/", text]);
         let errors = &mut self.selection.errors;
@@ -285,7 +286,6 @@ impl Selector {
         }
         let Some(group) = errors.get_mut(&self.name) else { return };
         let at = invocation::time(summary.changed_at);
-        let error = summary.error();
         group.count += 1;
         if at >= group.last_at {
             group.last_at = at;

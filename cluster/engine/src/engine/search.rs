@@ -49,6 +49,9 @@ const SELECT_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Clone, Serialize, Deserialize)]
 struct ListRequest {
     filter: String,
+    /// The previous release omits it.
+    #[serde(default)]
+    conceals_causes: bool,
     now: Millis,
     sort: String,
     cursor: Option<String>,
@@ -58,7 +61,7 @@ struct ListRequest {
 impl ListRequest {
     fn query(&self, search: &Search) -> Result<Arc<SortedQuery>, String> {
         let filter = Filter::parse(&self.filter).map_err(|error| error.to_string())?;
-        let filter = search.inspection.deployments.resolve(filter);
+        let filter = search.inspection.deployments.resolve(filter.concealing_causes(self.conceals_causes));
         let sort = self.sort.parse::<Sort>().map_err(|error| error.to_string())?;
         let cursor =
             self.cursor.as_deref().map(str::parse::<SortCursor>).transpose().map_err(|error| error.to_string())?;
@@ -92,6 +95,7 @@ impl Search {
     pub async fn find(
         &self,
         filter: &str,
+        conceals_causes: bool,
         sort: Sort,
         limit: usize,
         cursor: Option<&str>,
@@ -99,7 +103,7 @@ impl Search {
         let filter = filter.to_owned();
         let sort = sort.to_string();
         let cursor = cursor.map(str::to_owned);
-        let list = ListRequest { filter, now: clock::now(), sort, cursor, limit };
+        let list = ListRequest { filter, conceals_causes, now: clock::now(), sort, cursor, limit };
         let query = list.query(self).map_err(EngineError::invalid)?;
         let partitions = (0..self.router.partitions()).map(PartitionId);
         let partitions: Vec<_> =

@@ -9,7 +9,8 @@ use serde_json::Value;
 /// The `metadata` of a failure holds the handler's error as JSON. An awakeable's id holds its token.
 const REMOVED: &[&str] = &["value", "value_base64", "value_cut", "input_base64", "metadata", "awakeable_id"];
 
-pub(super) async fn response(response: Response) -> Response {
+/// Applies `edit` to a response in JSON.
+pub(super) async fn response(response: Response, edit: impl FnOnce(&mut Value)) -> Response {
     if response.headers().get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
         return response;
     }
@@ -23,20 +24,20 @@ pub(super) async fn response(response: Response) -> Response {
     let Ok(mut document) = serde_json::from_slice(&body) else {
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
-    redact(&mut document);
+    edit(&mut document);
     Response::from_parts(head, document.to_string().into())
 }
 
-fn redact(document: &mut Value) {
+pub(super) fn remove_payloads(document: &mut Value) {
     match document {
-        Value::Array(items) => items.iter_mut().for_each(redact),
+        Value::Array(items) => items.iter_mut().for_each(remove_payloads),
         Value::Object(fields) => fields.retain(|name, value| {
             // Clients require `input` and `headers`, so these are emptied.
             match (name.as_str(), value) {
                 ("input", value) => *value = Value::Null,
                 ("headers", Value::Object(headers)) => headers.clear(),
                 ("headers", Value::Array(headers)) => headers.clear(),
-                (_, value) => redact(value),
+                (_, value) => remove_payloads(value),
             }
             !REMOVED.contains(&name.as_str())
         }),

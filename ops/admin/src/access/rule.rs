@@ -43,8 +43,11 @@ impl AccessRule {
         self.role == Some(Role::Read) || self.route.is_some_and(|route| route.has_payloads)
     }
 
-    pub(super) fn needs_redaction(&self) -> bool {
-        self.route.is_none_or(|route| route.is_redacted)
+    /// Holds for each route whose payloads the role `view` must not get. The routes of `read` return stored data,
+    /// which must stay exact, except for that of a dead letter.
+    pub(super) fn may_quote_failures(&self) -> bool {
+        let is_report = |route: &Route| route.role == Some(Role::View) || route.path.starts_with("/deadletters/");
+        self.route.is_none_or(|route| route.is_redacted && is_report(route))
     }
 }
 

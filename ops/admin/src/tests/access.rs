@@ -1,5 +1,6 @@
 //! Tokens, roles, redaction and the audit log.
 
+mod causes;
 mod random_secrets;
 
 use std::ops::ControlFlow;

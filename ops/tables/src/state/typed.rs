@@ -65,6 +65,7 @@ impl ObjectType {
             name: if name == KEY_COLUMN { format!("{name}:1") } else { name.clone() },
             kind: *kind,
             missing_role: source.missing(Role::Read),
+            conceal: None,
         }));
         let kind = Arc::clone(self);
         let source = Arc::clone(source);

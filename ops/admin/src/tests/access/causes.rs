@@ -1,0 +1,108 @@
+//! Only the role `operate` reads the text of a panic or of a step's error.
+
+use abide_sdk::Registry;
+use abide_sdk::prelude::*;
+
+use super::*;
+
+const SECRET: &str = "cannot connect to the database with the PASSWORD";
+
+#[object]
+struct Atlas {
+    note: String,
+}
+
+#[handlers]
+impl Atlas {
+    #[handler(retry(max_attempts = 1, exhausted = "fail"))]
+    fn panic(&mut self, _cx: &mut Turn) {
+        panic!("{SECRET}");
+    }
+
+    #[handler(retry(max_attempts = 1, exhausted = "pause"))]
+    async fn connect(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.run("connect", || async { Err(StepError::retryable(SECRET)) }).await
+    }
+
+    fn write(&mut self, _cx: &mut Turn, note: String) {
+        self.note = note;
+    }
+}
+
+async fn start() -> SecuredApi {
+    SecuredApi::with(Registry::builder().bind::<Atlas>().build()).await
+}
+
+fn request(handler: &str) -> InvokeRequest {
+    InvokeRequest {
+        service: "Atlas".into(),
+        handler: handler.into(),
+        key: Some(handler.into()),
+        ..InvokeRequest::default()
+    }
+}
+
+/// Waits until the response to `line` quotes the secret.
+async fn await_secret(api: &SecuredApi, line: &str) -> Value {
+    let found = async {
+        loop {
+            let document = api.admin(line, Value::Null).await;
+            if document.to_string().contains("PASSWORD") {
+                return document;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), found).await.unwrap_or_else(|_| panic!("{line} shows no cause"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cause_in_any_report_reaches_only_operators() {
+    let api = start().await;
+    api.0.engine.send(request("panic")).await.unwrap();
+    let paused = api.0.engine.send(request("connect")).await.unwrap().invocation;
+    let letters = await_secret(&api, "GET /deadletters?service=Atlas").await;
+    let letter = &letters["deadletters"][0];
+    let lines = [
+        format!("GET /invocations/{paused}"),
+        format!("GET /deadletters/Atlas/{}/{}", letter["partition"].as_str().unwrap(), letter["seq"]),
+        "GET /deadletters?service=Atlas".to_owned(),
+        "GET /invocations".to_owned(),
+        "GET /invocations?sort=newest".to_owned(),
+        "GET /now".to_owned(),
+    ];
+    for line in &lines {
+        await_secret(&api, line).await;
+    }
+
+    for role in ["view", "read", "operate"] {
+        let token = api.token(role, role, "1h").await;
+        let is_operator = role == "operate";
+        for line in &lines {
+            let (status, document) = api.send(&token, line, &Value::Null).await;
+            let text = document.to_string();
+            assert_eq!(text.contains("PASSWORD"), is_operator, "{role}, {line}: {text}");
+            assert!(status == 403 || is_operator || text.contains("only operators"), "{role}, {line}: {text}");
+        }
+        for query in ["error%3DPASSWORD", "error%3DPASSWORD&sort=newest", "search%3DPASSWORD&sort=newest"] {
+            let (_, page) = api.send(&token, &format!("GET /invocations?filter={query}"), &Value::Null).await;
+            assert_eq!(page["invocations"] != json!([]), is_operator, "{role}, {query}: {page}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn state_that_resembles_a_cause_reaches_a_reader_unchanged() {
+    let api = start().await;
+    let note = "step `one`: boil the water";
+    let sent = api.0.engine.send(InvokeRequest { input: json!(note).to_string().into(), ..request("write") }).await;
+    sent.unwrap();
+
+    let token = api.token("reader", "read", "1h").await;
+    let line = "GET /services/Atlas/state/write";
+    while !api.send(ADMIN_JWT, line, &Value::Null).await.1.to_string().contains(note) {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let (_, state) = api.send(&token, line, &Value::Null).await;
+    assert!(state.to_string().contains(note), "{state}");
+}
