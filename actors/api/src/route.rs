@@ -156,7 +156,7 @@ pub const ROUTES: &[Route] = &[
     // Services.
     get("/services", View, "List services").unredacted().answers(of::<Services>),
     get("/services/{name}", View, "Get a service").unredacted().answers(of::<Service>),
-    patch("/services/{name}", Admin, "Override the options of a deployed service until its next registration")
+    patch("/services/{name}", Admin, "Override the options of a deployed service")
         .audits(SERVICE)
         .takes(of::<ServiceChange>)
         .answers(of::<Service>),

@@ -117,8 +117,7 @@ pub struct Service {
     pub limits: Limits,
 }
 
-/// Overrides for a deployment's service, valid until it is registered again. Absent fields keep their values. Times are durations, such as
-/// `1d` or `PT1H`.
+/// Overrides for a deployment's service. Absent fields keep their values. Times are durations, such as `1d` or `PT1H`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServiceChange {

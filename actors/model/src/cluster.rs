@@ -197,7 +197,7 @@ pub struct DeploymentRow {
     /// Whether its handlers receive all credential headers, not only the default ones.
     #[prost(bool, tag = "9")]
     pub credentials: bool,
-    /// Operator overrides of the manifest's service options. A new registration clears them.
+    /// Operator overrides of the manifest's service options. A new registration keeps only some of them.
     #[prost(message, repeated, tag = "10")]
     pub overrides: Vec<ServiceOverrides>,
     /// Metadata supplied at registration, for tools. Since level 8.

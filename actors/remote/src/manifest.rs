@@ -281,6 +281,19 @@ impl Manifest {
         }
     }
 
+    /// Returns whether the code sets the retention of results for all of `service`.
+    #[must_use]
+    pub fn declares_idempotency_retention(&self, service: &str) -> bool {
+        self.services.iter().any(|known| known.name == service && known.declared.idempotency_retention.is_some())
+    }
+
+    /// Returns whether the code sets the retention of the workflow `service`.
+    #[must_use]
+    pub fn declares_workflow_retention(&self, service: &str) -> bool {
+        let named = self.services.iter().filter(|known| known.name == service);
+        named.flat_map(|known| &known.handlers).any(|handler| handler.workflow_completion_retention.is_some())
+    }
+
     /// Checks that invocations of `other` can continue on this deployment. It needs the same services and kinds, and
     /// all handlers and protocol versions of `other`.
     ///

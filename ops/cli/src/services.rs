@@ -24,7 +24,7 @@ pub(crate) enum ServicesCommand {
         /// The name of the service.
         name: String,
     },
-    /// Override the options of a deployment's service until it is registered again.
+    /// Override the options of a deployment's service.
     Configure(Configure),
 }
 

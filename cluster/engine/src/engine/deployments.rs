@@ -1,7 +1,7 @@
 //! Registers deployments: fetches their manifests, validates them and stores them in the meta group.
 
 mod confirmations;
-mod privacy;
+mod lasting;
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -204,7 +204,7 @@ impl Deployments {
             metadata: new.metadata,
             ..address
         };
-        privacy::inherit(&mut row, &self.router.cluster().wanted().deployments);
+        lasting::inherit(&mut row, &self.router.cluster().wanted().deployments);
         if new.dry_run {
             return Ok(Registered { id, row, known: known.is_some() });
         }
@@ -253,7 +253,7 @@ impl Deployments {
             revision: if revision == Revision::Next { self.next_revision() } else { before.revision },
             ..address
         };
-        privacy::inherit(&mut row, &self.router.cluster().wanted().deployments);
+        lasting::inherit(&mut row, &self.router.cluster().wanted().deployments);
         if change.dry_run {
             return Ok(Registered { id: id.to_owned(), row, known: true });
         }
@@ -266,7 +266,7 @@ impl Deployments {
     }
 
     /// Overrides the options of a deployment's service. Options absent from `overrides` keep their values. A new
-    /// registration resets all overrides except `public = false`.
+    /// registration resets all overrides except `public = false` and the retentions of results.
     ///
     /// # Errors
     /// Returns [`EngineError::UnknownService`], or [`EngineError::Refused`] for a native service, whose options are set
@@ -291,7 +291,7 @@ impl Deployments {
         }
         let before = self.deployment(id)?;
         let mut row = before.clone();
-        let known = privacy::overrides_of(&mut row, &overrides.service);
+        let known = lasting::overrides_of(&mut row, &overrides.service);
         known.public = overrides.public.or(known.public);
         known.idempotency_retention = overrides.idempotency_retention.or(known.idempotency_retention);
         known.workflow_completion_retention =
@@ -354,7 +354,7 @@ impl Deployments {
     #[boxed]
     pub async fn unregister(&self, id: &str) -> Result<(), DeploymentError> {
         let wanted = self.router.cluster().wanted();
-        for (successor, row) in privacy::successors(id, &wanted.deployments) {
+        for (successor, row) in lasting::successors(id, &wanted.deployments) {
             let before = wanted.deployments.get(&successor).cloned();
             self.deploy(successor, row, before, Revision::Same).await?;
         }

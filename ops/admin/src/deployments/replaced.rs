@@ -14,7 +14,9 @@ pub(super) fn overrides(before: &[(String, DeploymentRow)], new: &DeploymentRow)
         let rows = offers.iter().filter(|(_, names)| names.contains(service));
         let (current, _) = rows.max_by_key(|(row, _)| row.revision)?;
         let ended = current.overrides.iter().find(|set| set.service == *service && !new.overrides.contains(set))?;
-        let options = option_names(ended);
+        let kept = new.overrides.iter().find(|set| set.service == *service).map(option_names).unwrap_or_default();
+        let mut options = option_names(ended);
+        options.retain(|option| !kept.contains(option));
         (!options.is_empty()).then(|| DeploymentNotice {
             message: format!(
                 "Warning: this registration ends the overrides of `{service}`: {}. To keep an option, declare it in \

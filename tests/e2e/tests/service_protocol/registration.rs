@@ -153,6 +153,22 @@ async fn private_service_stays_private_under_every_other_deployment() {
 }
 
 #[tokio::test]
+async fn configured_retention_lasts_until_new_code_declares_one() {
+    let (process, _first) = play(6, object(json!({}))).await;
+    let retention = async || process.admin.get("/services/Cart").expect().await.field("idempotency_retention");
+    let request = process.admin.request("PATCH".parse().unwrap(), "/services/Cart");
+    let change = json!({ "idempotency_retention": "20d" }).to_string();
+    request.header("content-type", "application/json").body(change).ok::<Value>().await;
+    let configured = retention().await;
+
+    let _second = join(&process, 6, object(json!({}))).await;
+    assert_eq!(retention().await, configured);
+
+    let _third = join(&process, 6, object(json!({ "idempotencyRetention": 7_200_000 }))).await;
+    assert_eq!(retention().await, "2h");
+}
+
+#[tokio::test]
 async fn flow_keeps_version_5_when_new_flows_get_a_later_one() {
     let mut program = Program::new(app("actors")).env("ABIDE_DEPLOYMENTS__PROTOCOL_MAX", "5");
     let process = program.start();
