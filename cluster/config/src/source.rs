@@ -59,13 +59,9 @@ pub(super) fn parse(
     let known = known();
     let mut merged = BTreeMap::new();
     let is_reserved_section = |key: &str| is_section(key, &known) && !UNRESERVED_SECTIONS.contains(&key);
-    // Ignoring a misspelled safeguard would leave the node open, or end a rollback for good.
-    let is_safeguard = |key: &str| {
-        let is_near = |safeguard: &str| levenshtein(key, safeguard) <= 2;
-        is_near("auth.required") || is_near("upgrade.hold_level") || key.ends_with("hold_level")
+    let is_setting = |Assignment { key, .. }: &Assignment| {
+        known.contains_key(key) || is_reserved_section(key) || resembles_safeguard(key, &known)
     };
-    let is_setting =
-        |Assignment { key, .. }: &Assignment| known.contains_key(key) || is_reserved_section(key) || is_safeguard(key);
     let (named, others): (Vec<_>, Vec<_>) = environment.settings.into_iter().partition(is_setting);
     if let Some(file) = flags.file.as_ref().or(environment.file.as_ref()) {
         for setting in read_file(file, home, &mut faults) {
@@ -96,6 +92,18 @@ pub(super) fn parse(
         faults.push(Fault::new(origin, Some(key), message));
     }
     if faults.is_empty() { Ok(Parsed::Run(Box::new(config))) } else { Err(ConfigError { faults }) }
+}
+
+/// Ignoring a misspelled safeguard would leave the node open or without backups, or end a rollback for good.
+fn resembles_safeguard(key: &str, known: &BTreeMap<String, Value>) -> bool {
+    let switches = ["auth.required", "snapshot.key", "snapshot.to", "upgrade.hold_level"];
+    let is_near_switch = switches.iter().any(|switch| levenshtein(key, switch) <= 2) || key.ends_with("hold_level");
+
+    let protects_data = |setting: &&String| {
+        setting.contains("tls") || ["auth.", "retention.", "snapshot."].iter().any(|name| setting.starts_with(name))
+    };
+    let letters = |name: &str| name.replace(['.', '_'], "");
+    is_near_switch || known.keys().filter(protects_data).any(|setting| letters(setting) == letters(key))
 }
 
 /// The known keys with their default values.

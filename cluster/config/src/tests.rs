@@ -198,6 +198,19 @@ fn misspelled_auth_switch_is_refused() {
 }
 
 #[test]
+fn misspelled_protection_of_data_is_refused() {
+    for (name, meant) in [
+        ("ABIDE_SNAPSHOT_TO", "`snapshot.to`"),
+        ("ABIDE_SNAPSHOTS__KEY", "`snapshot.key`"),
+        ("ABIDE_RETENTION_COMPLETED", "`retention.completed`"),
+        ("ABIDE_AUTH_JWT_ISSUER", "`auth.jwt.issuer`"),
+        ("ABIDE_PEER_TLS", "`peer.tls`"),
+    ] {
+        assert!(faults(&[], &[(name, "x")])[0].contains(meant), "{name}");
+    }
+}
+
+#[test]
 fn misspelled_hold_is_refused() {
     for name in ["ABIDE_UPGRADE_HOLD_LEVEL", "ABIDE_UPGRADE__HOLD__LEVEL", "ABIDE_HOLD_LEVEL"] {
         assert!(faults(&[], &[(name, "14")])[0].contains("`upgrade.hold_level`"), "{name}");
