@@ -51,7 +51,8 @@ pub const SPACED_RESULTS: u8 = LEVEL_17;
 pub const SCANS_LIMITED_IN_BYTES: u8 = LEVEL_17;
 /// An operator's order that runs an invocation again records this [repeat](crate::repeat).
 pub const RECORDED_REPEATS: u8 = LEVEL_17;
-/// An operator's request whose result is awaited has [`crate::command::Invoke::awaited_ms`].
+/// An operator's request whose result is awaited has [`crate::command::Invoke::awaited_ms`]. A dead
+/// letter records whether its result was awaited.
 pub const AWAITED_SENDS: u8 = LEVEL_17;
 
 /// A cancelled flow first learns the outcomes of its awaited calls, and of the steps of a lost attempt. The previous

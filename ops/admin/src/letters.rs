@@ -20,6 +20,8 @@ use super::request::Parameters;
 const CONCURRENT: usize = 64;
 /// The name under which the redrive of a service stores its idempotency key.
 const REDRIVE_ALL: &str = "redrive-all";
+const AWAITED_LETTER: &str = "its caller has asked for the result, and may have repeated the call; drop this letter, or \
+                              redrive it alone";
 
 /// The service, partition and number of a dead letter.
 type LetterPath = Path<(String, String, String)>;
@@ -156,8 +158,9 @@ async fn apply(engine: &Engine, operation: Operation, page: Page<Letter, String>
     let matched = page.items.len();
     let orders = page.items.into_iter().map(|letter| async move {
         let answer = match operation {
-            Operation::Redrive => engine.redrive(&letter.at).await,
-            Operation::Drop => engine.drop_letter(&letter.at).await,
+            Operation::Redrive if letter.row.was_awaited => Err(AdminError::conflict(AWAITED_LETTER)),
+            Operation::Redrive => engine.redrive(&letter.at).await.map_err(AdminError::from),
+            Operation::Drop => engine.drop_letter(&letter.at).await.map_err(AdminError::from),
         };
         (answer, letter)
     });
@@ -166,7 +169,7 @@ async fn apply(engine: &Engine, operation: Operation, page: Page<Letter, String>
     let mut failed = Vec::new();
     while let Some((answer, letter)) = answers.next().await {
         let place = letter.at.place();
-        match answer.map_err(AdminError::from).and_then(|answer| settled(&letter.at, answer)) {
+        match answer.and_then(|answer| settled(&letter.at, answer)) {
             Ok(id) => succeeded.push(RedrivenLetter { place, new_invocation_id: id.map(|id| id.to_string()) }),
             Err(error) => {
                 failed.push(RefusedLetter { place, error: error.message, abide_code: error.code.to_string() });

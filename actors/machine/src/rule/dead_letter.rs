@@ -5,7 +5,7 @@
 //! | [cancelled](super::cancel_outcome) or killed; an operator's edit of a state | no |
 //! | an error of a workflow's `run`, whose result is retained | only for a Kafka record, which has no sender to read it |
 //! | a restart that cannot continue after its kept entries | only if it has removed a letter |
-//! | one-way, and an operator waited for the result | only if its attempts are exhausted after that wait |
+//! | one-way, and an operator waited for the result | only if it fails after that wait |
 //! | one-way | yes |
 //! | one-way and not accepted by its target, because it is malformed or too large | yes |
 //! | its attempts are exhausted, and no invocation or schedule waits for it | yes |
@@ -26,6 +26,7 @@ use abide_model::command::{Access, Form, Invoke, LetterCommand, Outcome, Outcome
 use abide_model::effect::{Answer, Effect};
 use abide_model::error::{CANCELLED, CONFLICT};
 use abide_model::id::{InvocationId, Millis};
+use abide_model::level;
 use abide_model::limits::{LETTER_RETENTION_MS, LETTERS_MAX};
 use abide_model::protocol::{Failure, Header, Input};
 use abide_model::subscription;
@@ -85,7 +86,8 @@ pub(crate) fn leave(
     let last_failure =
         last_failure.filter(|last| crate::size::fits_beside(&argument, failure, last)).cloned().map(Box::new);
     let letter = letter(txn, id, row, target, (argument, input.headers), failure);
-    add(txn, LetterRow { parts, last_failure, was_cancelled, ..letter })
+    let was_awaited = txn.has_level(level::AWAITED_SENDS) && !is_unobserved(row) && row.invoked_by.is_empty();
+    add(txn, LetterRow { parts, last_failure, was_cancelled, was_awaited, ..letter })
 }
 
 fn is_unobserved(row: &InvocationRow) -> bool {
@@ -167,6 +169,7 @@ fn letter(
         parts: Vec::new(),
         last_failure: None,
         was_cancelled: false,
+        was_awaited: false,
     }
 }
 

@@ -572,6 +572,10 @@ pub struct LetterRow {
     /// Whether the flow failed after its cancellation, so it must not run again. Since level 16.
     #[prost(bool, tag = "15")]
     pub was_cancelled: bool,
+    /// Whether a client or an operator asked for the result, and so may have repeated the call. It is false below
+    /// [`crate::level::AWAITED_SENDS`].
+    #[prost(bool, tag = "16")]
+    pub was_awaited: bool,
 }
 
 /// The range of a service's dead letter numbers.

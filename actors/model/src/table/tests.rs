@@ -151,6 +151,7 @@ fn golden_failures_letters_and_schedules() {
         parts: Vec::new(),
         last_failure: None,
         was_cancelled: false,
+        was_awaited: false,
         invocation: Bytes::from_static(&[9]),
         target: Some(Target { service: "S".into(), ..Target::default() }),
         input: Bytes::from_static(b"i"),

@@ -22,6 +22,11 @@ impl Bank {
         Err(Terminal::new(409, "not empty"))
     }
 
+    async fn close_slowly(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.sleep(Duration::from_millis(50)).await?;
+        Err(Terminal::new(409, "not empty"))
+    }
+
     /// The message of a handler keeps no result either.
     async fn close_later(&self, cx: &mut Flow) {
         cx.service::<Bank>().close().send();
@@ -165,6 +170,24 @@ async fn call_that_the_form_shows_as_failed_leaves_no_letter() {
     let delayed = delayed["invocation_id"].as_str().unwrap();
     api.engine.attach(delayed.parse().unwrap()).await.unwrap();
     assert_eq!(api.lettered().await, [delayed]);
+}
+
+#[tokio::test]
+async fn letter_of_a_call_is_sent_again_only_alone() {
+    let api = bank().await;
+    let (_, call) = api.send(Method::POST, "/services/Bank/handlers/close_slowly/invoke?wait=1ms", "{}").await;
+    let call = call["invocation_id"].as_str().unwrap();
+    api.engine.attach(call.parse().unwrap()).await.unwrap();
+    api.failed_payout().await;
+
+    let done = api.redrive_all().await;
+    assert_eq!(done["succeeded"].as_array().unwrap().len(), 1, "{done}");
+    let skipped = &done["failed"][0];
+    assert!(skipped["error"].as_str().unwrap().contains("redrive it alone"), "{done}");
+
+    let path = format!("/deadletters/Bank/{}/{}/redrive", skipped["partition"].as_str().unwrap(), skipped["seq"]);
+    assert_eq!(api.send(Method::POST, &path, "").await.0, 200);
+    assert!(!api.lettered().await.contains(&call.to_owned()));
 }
 
 #[tokio::test]

@@ -31,6 +31,7 @@ impl PartitionModel {
             headers: input.headers,
             parts: inv.later.clone(),
             was_cancelled,
+            was_awaited: !inv.terms.one_way && inv.terms.by.is_empty(),
             ..self.blank(id, &inv.target, failure, inv.times.0, inv.attempt, &inv.terms)
         };
         self.leave_letter(letter);

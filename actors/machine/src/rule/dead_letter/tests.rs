@@ -88,6 +88,14 @@ fn success_or_awaited_failure_leaves_no_letter() {
 }
 
 #[test]
+fn call_of_a_client_without_attempts_left_leaves_an_awaited_letter() {
+    let mut world = World::new();
+    world.apply(invoked(invoke(1, flow_on("k"))));
+    world.fail(id(1), Next::Fail(true));
+    assert!(letters(&world)[0].1.was_awaited);
+}
+
+#[test]
 fn cancel_or_kill_leaves_no_letter() {
     for verb in [Verb::Kill, Verb::Cancel] {
         for place in ["scheduled", "running"] {
