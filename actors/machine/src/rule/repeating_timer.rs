@@ -8,10 +8,10 @@
 //! | an operator reschedules it | the next run moves |
 //! | the invocation that set it is killed | nothing, because that may be one of its runs |
 //! | it is due | the leader is asked for a run, repeatedly until it responds |
-//! | the leader responds while the previous run still waits | that run stands for this time too |
+//! | the leader responds while the previous run still waits, or a shared one waits for its retry | that run stands for this time too |
 //! | a run ends in any way | nothing |
 
-use abide_model::command::{Invoke, Target};
+use abide_model::command::{Access, Invoke, Target};
 use abide_model::effect::Effect;
 use abide_model::error::INVALID_REQUEST;
 use abide_model::id::{InvocationId, Millis, ObjectId};
@@ -111,7 +111,9 @@ pub(crate) fn start_run(txn: &mut Txn<'_>, command: TimerRun) -> Result<(), Read
     }
 
     let previous = last_run(txn, &rule)?;
-    let previous_waits = previous.is_some_and(|(run, row)| row.awaits_code || named_timer::is_waiting(txn, run, &row));
+    let previous_waits = previous.is_some_and(|(run, row)| {
+        row.awaits_code || named_timer::is_waiting(txn, run, &row) || retries_without_key(&row)
+    });
     if !previous_waits {
         rule.last_run = command.run.id.clone();
     }
@@ -122,6 +124,12 @@ pub(crate) fn start_run(txn: &mut Txn<'_>, command: TimerRun) -> Result<(), Read
         return Ok(());
     }
     accept::accept_committed(txn, Invoke { is_timer: true, one_way: true, invoked_by: command.timer, ..command.run })
+}
+
+/// Later runs would not queue behind such a run, so an outage would pile them up without a limit.
+fn retries_without_key(run: &InvocationRow) -> bool {
+    let is_shared = run.target.as_ref().is_some_and(|target| target.access() == Access::Shared);
+    is_shared && matches!(run.status, Some(Status::BackingOff(_)))
 }
 
 /// Stores `rule`, and waits for its due time.

@@ -1,4 +1,4 @@
-use abide_model::command::{Body, Control, Invoke, StateEdit, Target, Turn, Verb};
+use abide_model::command::{Body, Control, Invoke, Next, StateEdit, Target, Turn, Verb};
 use abide_model::effect::Effect;
 use abide_model::erasure::{Erasure, ErasureCommand, ErasureId, KeySelection, Removal};
 use abide_model::id::{InvocationId, Millis, PartitionKey};
@@ -72,6 +72,21 @@ fn waiting_run_stands_for_later_times() {
     world.apply(order(of_k(2), Verb::Kill));
     world.at(DUE + 2 * PERIOD).apply(fire());
     assert_eq!(enqueued(&world.apply(timer_run(DUE + 2 * PERIOD, 4))), [of_k(4)]);
+}
+
+#[test]
+fn shared_run_that_waits_for_its_retry_stands_for_later_times() {
+    let mut world = with_due_timer();
+    let shared_run = |due, unique| {
+        let Body::TimerRun(mut command) = timer_run(due, unique) else { unreachable!() };
+        command.run.target = Some(watcher());
+        Body::TimerRun(command)
+    };
+    world.apply(shared_run(DUE, 2));
+    world.fail(of_k(2), Next::RetryAfter(10 * PERIOD));
+    world.at(DUE + PERIOD).apply(fire());
+    world.apply(shared_run(DUE + PERIOD, 3));
+    assert_eq!(unfinished(&world), 2, "the timer and one run");
 }
 
 #[test]
