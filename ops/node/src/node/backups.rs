@@ -23,7 +23,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use super::runtimes::{BackgroundRuntime, background};
+use super::runtimes::{self, BackgroundRuntime};
 use super::stop::ABANDON_TIME;
 use super::{EXIT_FATAL, StartError, StopOutcome};
 
@@ -133,7 +133,7 @@ impl NodeBackups {
         unsaved: Unsaved,
         origin: FolderOrigin,
     ) -> Result<Self, StartError> {
-        let runtime = background("abide-archive", "the runtime of the archive", 1)?;
+        let runtime = runtimes::archive()?;
         let is_replaceable = config.snapshot.restore == StartupRestore::IfEmpty && engine.cluster().node() == FOUNDER;
         let options = ArchiveOptions {
             disk: is_replaceable.then(|| origin.disk.clone()),

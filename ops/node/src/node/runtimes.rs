@@ -12,6 +12,11 @@ const BLOCKING_THREADS: &str = "abide-blocking";
 /// Idle time after which such a thread ends. The threads take turns, so with Tokio's 10 s the ten disk checks per
 /// second would keep up to 100 threads of a past burst alive.
 const BLOCKING_IDLE_MAX: Duration = Duration::from_millis(500);
+/// Tokio's default.
+const BLOCKING_THREADS_MAX: usize = 512;
+/// One thread reads the rows of a cut, and four handle its parts. The allocator keeps tens of MiB for each thread that
+/// has handled parts, and a long cut would spread them over ever more threads.
+const ARCHIVE_BLOCKING_THREADS_MAX: usize = 5;
 /// Maximum wait for a runtime's workers. Tokio continues with fewer if the system refuses a thread.
 const WORKER_START_MAX: Duration = Duration::from_secs(10);
 const WORKER_POLL_INTERVAL: Duration = Duration::from_micros(200);
@@ -52,6 +57,19 @@ pub(super) fn background(
     what: &'static str,
     workers: usize,
 ) -> Result<BackgroundRuntime, StartError> {
+    build(name, what, workers, BLOCKING_THREADS_MAX)
+}
+
+pub(super) fn archive() -> Result<BackgroundRuntime, StartError> {
+    build("abide-archive", "the runtime of the archive", 1, ARCHIVE_BLOCKING_THREADS_MAX)
+}
+
+fn build(
+    name: &'static str,
+    what: &'static str,
+    workers: usize,
+    blocking_threads_max: usize,
+) -> Result<BackgroundRuntime, StartError> {
     // Tokio names both kinds of threads alike, but it starts all workers first.
     let started = AtomicUsize::new(0);
     let next_name = move || {
@@ -61,6 +79,7 @@ pub(super) fn background(
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)
         .thread_name_fn(next_name)
+        .max_blocking_threads(blocking_threads_max)
         .thread_keep_alive(BLOCKING_IDLE_MAX)
         .enable_all()
         .build()
@@ -83,6 +102,20 @@ fn wait_for_workers(runtime: &Runtime) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn burst_of_the_archive_uses_few_threads() {
+        let runtime = archive().unwrap();
+        let work = || {
+            std::thread::sleep(Duration::from_millis(5));
+            std::thread::current().id()
+        };
+        let mut threads = std::collections::HashSet::new();
+        for task in [work; 40].map(|work| runtime.handle().spawn_blocking(work)) {
+            threads.insert(task.await.unwrap());
+        }
+        assert!(threads.len() <= ARCHIVE_BLOCKING_THREADS_MAX, "{threads:?}");
+    }
 
     #[tokio::test]
     async fn blocking_thread_is_not_named_like_a_worker() {
