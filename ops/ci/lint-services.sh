@@ -3,7 +3,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-export PATH=$PWD/target/go/bin:$PATH CGO_ENABLED=0
+export CGO_ENABLED=0
 for module in samples/services/go tests/e2e/services/go; do
     diff /dev/null <(gofmt -d "$module" 2>&1)
     go vet -C "$module" ./...

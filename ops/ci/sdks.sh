@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs Restate's SDKs, and builds the services in `samples/services` and `tests/e2e/services`. Needs Python 3 with
-# `venv`, npm, a JDK and Maven, and installs missing ones on Debian and Ubuntu. A missing Go needs micromamba.
+# `venv`, npm, a JDK and Maven, and installs missing ones on Debian and Ubuntu. Needs Go 1.27.
 # The argument `scripts` selects Python and TypeScript. `compiled` then adds Go, Java, Rust and the emulators of Lambda and Azure.
 set -euo pipefail
 cd "$(dirname "$0")/../../samples/services"
@@ -49,12 +49,8 @@ install_compiled() {
         CARGO_PROFILE_DEV_DEBUG=false cargo build --quiet --manifest-path "$package/Cargo.toml" --target-dir rust/target
     done
 
-    # Debian 12's Go is too old for the SDK. `lint-services.sh` uses the same toolchain and settings, so it shares the build cache.
-    toolchain=$(realpath -m ../../target/go)
-    export PATH=$toolchain/bin:$PATH CGO_ENABLED=0
-    if ! go list -C go -m >/dev/null 2>&1; then
-        micromamba create --quiet --yes --prefix "$toolchain" --channel conda-forge 'go>=1.25'
-    fi
+    # `lint-services.sh` uses the same setting, so it shares the build cache.
+    export CGO_ENABLED=0
     for module in go ../../tests/e2e/services/go; do
         go build -C "$module" -o "$PWD/go/target/" ./...
     done
