@@ -8,8 +8,9 @@ for module in samples/services/go tests/e2e/services/go; do
     diff /dev/null <(gofmt -d "$module" 2>&1)
     go vet -C "$module" ./...
 done
-# The two excluded kinds of warning concern the SDK's annotation processor and its libraries.
+# The SDK's annotation processor always warns about a release after Java 17, so this reuses the classes that it generated.
+# The excluded kind of warning concerns the SDK's libraries.
 rm -rf target/lint/classes
 git ls-files -z 'samples/services/*.java' 'tests/e2e/services/*.java' |
-    xargs -0 javac -proc:full --release 17 -Xlint:all,-processing,-classfile -Werror -d target/lint/classes \
-        --class-path 'samples/services/java/target/dependency/*'
+    xargs -0 javac -proc:none --release 25 -Xlint:all,-classfile -Werror -d target/lint/classes \
+        --class-path 'samples/services/java/target/classes:samples/services/java/target/dependency/*'

@@ -58,7 +58,7 @@ install_compiled() {
     # Maven keeps the libraries of earlier versions, which would shadow the current ones.
     rm -rf java/target
     mvn --batch-mode --quiet --strict-checksums --file java compile
-    javac -proc:full --release 17 -Xlint:none --class-path 'java/target/dependency/*' -d java/target/classes \
+    javac -proc:full --release 25 -Xlint:none --class-path 'java/target/dependency/*' -d java/target/classes \
         ../../tests/e2e/services/java/probe/*.java
 }
 
