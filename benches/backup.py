@@ -62,7 +62,7 @@ class Site:
         return Usage(time.perf_counter() - start, usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024, output)
 
     @contextmanager
-    def node(self, name: str, *flags: str) -> Iterator["BankNode"]:
+    def node(self, name: str, *flags: str) -> Iterator[BankNode]:
         """Runs a node until the block ends, and then kills it."""
         node = BankNode(self, name, flags)
         try:

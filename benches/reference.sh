@@ -22,7 +22,7 @@ if [ "${1:-}" = kafka ]; then
     bash "$here/../ops/ci/kafka.sh"
     producer=$here/../target/kafka-producer
     [ -x "$producer/bin/pip" ] || python3 -m venv "$producer"
-    "$producer/bin/pip" install --quiet --disable-pip-version-check confluent-kafka==2.16.0
+    "$producer/bin/pip" install --quiet --disable-pip-version-check confluent-kafka==2.16.2
     exec "$producer/bin/python" -B "${script[@]}"
 fi
 exec python3 -B "${script[@]}"

@@ -119,7 +119,7 @@ class Host:
         return copy
 
     @contextmanager
-    def started(self, name: str, words: list[str]) -> Iterator["Daemon"]:
+    def started(self, name: str, words: list[str]) -> Iterator[Daemon]:
         """Runs a program until its shell's input closes, which also happens if this process is killed."""
         script = (
             f'ulimit -n "$(ulimit -Hn)"; {shlex.join(words)} < /dev/null > {name}.log 2>&1 & '

@@ -28,7 +28,7 @@ as_root() {
 install_python_tools() {
     local environment=${tools%/*}/python-tools
     [ -x "$environment/bin/pip" ] || python3 -m venv "$environment"
-    "$environment/bin/pip" install --quiet --disable-pip-version-check uv==0.14.0 wheel==0.48.0
+    "$environment/bin/pip" install --quiet --disable-pip-version-check uv==0.14.1 wheel==0.48.0
 }
 
 missing=()

@@ -6,7 +6,7 @@ cd "$(dirname "$0")/../.."
 tools=$PWD/target/lint
 
 [ -x "$tools/bin/pip" ] || python3 -m venv "$tools"
-"$tools/bin/pip" install --quiet --disable-pip-version-check ruff==0.17.8 mypy==2.5.0 wheel==0.48.0
+"$tools/bin/pip" install --quiet --disable-pip-version-check ruff==0.17.9 mypy==2.5.0 wheel==0.48.0
 npm install --prefix "$tools" --silent --no-audit --no-fund --no-package-lock \
     eslint@9.39.1 @eslint/js@9.39.1 globals@17.15.1 typescript@5.9.3 @types/node@26.6.12 playwright-core@1.64.1
 export PATH=$tools/bin:$tools/node_modules/.bin:$PATH NODE_PATH=$tools/node_modules
@@ -16,7 +16,7 @@ files() {
     git ls-files -z -- "$@" ':!ops/ui/src/live.js' ':!samples/services/python/service.py' \
         ':!samples/services/typescript/service.js' ':!tests/e2e/services/client.*' ':!tests/e2e/services/probe.*'
 }
-files '*.py' | xargs -0 ruff check --no-cache
+files '*.py' | xargs -0 ruff check --no-cache --target-version py315
 files '*.py' ':!tests' | xargs -0 mypy --strict --cache-dir "$tools/mypy"
 files '*.js' '*.mjs' '*.cjs' | xargs -0 eslint --config ops/ci/eslint.config.cjs --max-warnings 0
 # Only a configuration file can map the client's name to its source. The desk's page needs the types of a running

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the manual in target/manual/html, with llms.txt, and checks its links and anchors.
-# Needs mdBook 0.5, lychee and Python 3; ops/ci/install.sh installs the first two.
+# Needs mdBook 0.5, lychee and Python 3.15; ops/ci/install.sh installs the first two.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 PATH=$PWD/target/tools/bin:$PATH
