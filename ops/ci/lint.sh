@@ -8,7 +8,7 @@ tools=$PWD/target/lint
 [ -x "$tools/bin/pip" ] || python3 -m venv "$tools"
 "$tools/bin/pip" install --quiet --disable-pip-version-check ruff==0.17.9 mypy==2.5.0 wheel==0.48.0
 npm install --prefix "$tools" --silent --no-audit --no-fund --no-package-lock \
-    eslint@9.39.1 @eslint/js@9.39.1 globals@17.15.1 typescript@5.9.3 @types/node@26.6.12 playwright-core@1.64.1
+    eslint@10.17.0 @eslint/js@10.0.1 globals@17.16.0 typescript@7.1.2 @types/node@26.6.13 playwright-core@1.66.1
 export PATH=$tools/bin:$tools/node_modules/.bin:$PATH NODE_PATH=$tools/node_modules
 
 # The excluded files predate these checks.

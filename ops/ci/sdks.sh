@@ -26,9 +26,10 @@ install_scripts() {
     # The tests also use axe-core, the clients, the `restate` command and Restate's server. Their install scripts only report
     # telemetry, so scripts are off.
     SCARF_ANALYTICS=false npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock --no-save --ignore-scripts \
-        @restatedev/restate-sdk-clients@1.17.2 @restatedev/restate@1.7.12 axe-core@4.14.1 @durable-streams/client@0.2.7 \
+        @restatedev/restate-sdk-clients@1.17.2 @restatedev/restate@1.7.12 axe-core@4.14.2 @durable-streams/client@0.2.7 \
         @restatedev/restate-server@1.8.1
-    typescript/node_modules/.bin/node --version
+    # Tests and benchmarks start Node.js through this link, because some of them clear `PATH`.
+    ln --symbolic --force "$(node --print process.execPath)" typescript/node_modules/.bin/node
 }
 
 install_compiled() {
@@ -42,8 +43,8 @@ install_compiled() {
         rm -r "$wheels"
     fi
 
-    # Azure's emulator has 350 MB, so only the second tier installs it. It runs with the Node.js of the TypeScript service.
-    npm install --prefix ../../target/azurite --silent --no-audit --no-fund --no-package-lock --save-exact --ignore-scripts azurite@3.37.0
+    # Azure's emulator has 350 MB, so only the second tier installs it.
+    npm install --prefix ../../target/azurite --silent --no-audit --no-fund --no-package-lock --save-exact --ignore-scripts azurite@3.38.0
 
     for package in rust ../../tests/e2e/services/rust; do
         CARGO_PROFILE_DEV_DEBUG=false cargo build --quiet --manifest-path "$package/Cargo.toml" --target-dir rust/target

@@ -18,7 +18,7 @@ import { Client } from "../src/index.js";
 import { TIMEOUT_MS, run, startSample } from "./programs.js";
 
 const PACKAGE = fileURLToPath(new URL("..", import.meta.url));
-const DEPENDENCIES = ["next@16.5.3", "react@19.3.1", "react-dom@19.3.1", "playwright-core@1.64.1"];
+const DEPENDENCIES = ["next@16.5.3", "react@19.3.1", "react-dom@19.3.1", "playwright-core@1.66.1"];
 const NEXT = "node_modules/next/dist/bin/next";
 const APPLICATION = {
   "layout.js": `export default function Layout({ children }) {

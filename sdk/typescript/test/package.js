@@ -77,7 +77,7 @@ test("packed_package_in_an_empty_project", { timeout: TIMEOUT_MS }, async (t) =>
       const { ingress } = name === "bank.ts" ? bank : tour;
       await writeFile(join(project, name), source.replace("http://localhost:8080", ingress));
     }
-    const options = ["--strict", "--target", "es2022", "--module", "nodenext", "--jsx", "preserve", "--skipDefaultLibCheck"];
+    const options = ["--strict", "--target", "es2024", "--module", "nodenext", "--jsx", "preserve", "--skipDefaultLibCheck"];
     await run(project, join(PACKAGE, "node_modules/.bin/tsc"), ...options, ...sources);
     assert.equal(await run(project, process.execPath, "main.js"), EXPECTED_OUTPUT);
     assert.equal(await run(project, process.execPath, "bank.js"), EXPECTED_BANK_OUTPUT);
