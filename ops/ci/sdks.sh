@@ -1,22 +1,9 @@
 #!/usr/bin/env bash
-# Installs Restate's SDKs, and builds the services in `samples/services` and `tests/e2e/services`. Needs Python 3 with
-# `venv`, npm, a JDK and Maven, and installs missing ones on Debian and Ubuntu. Needs Go 1.27.
+# Installs Restate's SDKs, and builds the services in `samples/services` and `tests/e2e/services`. Needs Python 3.15,
+# Node.js 26, Go 1.27, Java 25 and Maven 3.10.
 # The argument `scripts` selects Python and TypeScript. `compiled` then adds Go, Java, Rust and the emulators of Lambda and Azure.
 set -euo pipefail
 cd "$(dirname "$0")/../../samples/services"
-
-as_root() {
-    if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo --non-interactive "$@"; fi
-}
-missing=()
-python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3-venv)
-command -v npm >/dev/null || missing+=(npm)
-command -v javac >/dev/null || missing+=(default-jdk-headless)
-command -v mvn >/dev/null || missing+=(maven)
-if [ "${#missing[@]}" -gt 0 ]; then
-    as_root apt-get update
-    as_root env DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends "${missing[@]}"
-fi
 
 install_scripts() {
     [ -x python/.venv/bin/hypercorn ] || python3 -m venv python/.venv
