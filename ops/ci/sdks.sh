@@ -7,7 +7,7 @@ cd "$(dirname "$0")/../../samples/services"
 
 install_scripts() {
     [ -x python/.venv/bin/hypercorn ] || python3 -m venv python/.venv
-    python/.venv/bin/pip install --quiet --disable-pip-version-check -r python/requirements.txt 'restate-sdk[client]==1.3.0' \
+    python/.venv/bin/pip install --quiet --disable-pip-version-check -r python/requirements.txt 'restate-sdk[client]==1.5.5' \
         opentelemetry-proto==1.46.2 awslambdaric==4.2.3
     npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock
     # The tests also use axe-core, the clients, the `restate` command and Restate's server. Their install scripts only report
