@@ -13,7 +13,7 @@ install_scripts() {
     # The tests also use axe-core, the clients, the `restate` command and Restate's server. Their install scripts only report
     # telemetry, so scripts are off.
     SCARF_ANALYTICS=false npm install --prefix typescript --silent --no-audit --no-fund --no-package-lock --no-save --ignore-scripts \
-        @restatedev/restate-sdk-clients@1.17.2 @restatedev/restate@1.7.12 axe-core@4.14.2 @durable-streams/client@0.2.7 \
+        @restatedev/restate-sdk-clients@1.18.4 @restatedev/restate@1.7.12 axe-core@4.14.2 @durable-streams/client@0.2.7 \
         @restatedev/restate-server@1.8.1
     # Tests and benchmarks start Node.js through this link, because some of them clear `PATH`.
     ln --symbolic --force "$(node --print process.execPath)" typescript/node_modules/.bin/node
