@@ -13,7 +13,6 @@ use crate::role::Role;
 
 /// Runs a node configured like any [`abide::Server`]. With `attached`, it exits when standard input closes, so it
 /// cannot outlive its parent.
-#[must_use]
 pub fn serve(bind: fn(ServerBuilder) -> ServerBuilder, attached: bool) -> ExitCode {
     if attached {
         std::thread::spawn(|| {

@@ -77,7 +77,6 @@ impl Role {
 }
 
 /// Runs the role in [`VARIABLE`], or `own` if it is unset.
-#[must_use]
 pub fn main(own: Role) -> ExitCode {
     let named = std::env::var(VARIABLE).ok();
     let roles = [

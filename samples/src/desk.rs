@@ -40,7 +40,6 @@ pub fn server() -> ServerBuilder {
 }
 
 /// Runs the program, like [`ServerBuilder::serve`], with the settings that the demo sign-in needs.
-#[must_use]
 pub fn serve() -> ExitCode {
     // The check before a deploy starts no node, and refuses settings.
     let is_check = std::env::args_os().any(|flag| flag.to_string_lossy().starts_with("--check"));

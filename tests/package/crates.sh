@@ -14,7 +14,7 @@ ops/package/crates.sh ../hello
 cd ../hello
 cargo init --quiet
 cargo add --quiet abide --path vendor/abide
-cargo add --quiet mimalloc@0.1
+cargo add --quiet mimalloc
 cp vendor/abide/examples/account.rs src/main.rs
 for package in vendor/*; do
     ls "$package"/{README.md,LICENSE-MIT,LICENSE-APACHE} >/dev/null

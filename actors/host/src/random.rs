@@ -14,9 +14,9 @@ impl SeededRandom {
     pub(crate) fn new(seed: Option<u64>, shard: usize) -> Self {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&(shard as u64).to_le_bytes());
-        for part in bytes[8..].chunks_exact_mut(8) {
+        for part in bytes[8..].as_chunks_mut::<8>().0 {
             let word = seed.unwrap_or_else(|| RandomState::new().build_hasher().finish());
-            part.copy_from_slice(&word.to_le_bytes());
+            *part = word.to_le_bytes();
         }
         Self(RefCell::new(ChaCha8Rng::from_seed(bytes)))
     }

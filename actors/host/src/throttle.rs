@@ -71,7 +71,7 @@ impl SendAllowance {
 
     fn update(&self, change: impl FnMut(i64) -> Option<i64>) {
         // An error means that `change` kept the balance.
-        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change);
+        let _ = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, change);
     }
 }
 

@@ -206,7 +206,7 @@ mod tests {
             let index = u32::try_from(index).unwrap();
             let kind = (*kind).to_owned();
             let code = code.to_owned();
-            let completion_id = Some(1).filter(|_| kind.starts_with("Run"));
+            let completion_id = kind.starts_with("Run").then_some(1);
             JournalEntry {
                 index,
                 kind,
@@ -332,7 +332,7 @@ mod tests {
             let mut at = 160;
             let entries: Vec<_> = gaps.into_iter().map(|(kind, gap, took)| {
                 at += gap;
-                (KINDS[kind], at, Some(took).filter(|_| kind == 1))
+                (KINDS[kind], at, (kind == 1).then_some(took))
             }).collect();
             let mut found = flow(&entries);
             let next = Some(Next::RetryAfterMs(fails / 2));

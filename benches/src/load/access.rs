@@ -33,6 +33,7 @@ impl NodeAccess {
         let Some(ca) = &args.ca else { return Ok(Self { authorization, tls: None }) };
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(ca).context("reading --ca")?)?;
+        #[allow(deprecated, reason = "rustls 0.23.48 deprecates `ring`, but its successor needs a long C build")]
         let config = ClientConfig::builder_with_provider(crypto::ring::default_provider().into())
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)

@@ -34,9 +34,9 @@ pub(crate) fn reseed(seed: u64) {
 
 fn seed() -> [u8; 32] {
     let mut seed = [0; 32];
-    for part in seed.chunks_exact_mut(8) {
+    for part in seed.as_chunks_mut::<8>().0 {
         // The standard library's hash keys come from the operating system.
-        part.copy_from_slice(&RandomState::new().build_hasher().finish().to_le_bytes());
+        *part = RandomState::new().build_hasher().finish().to_le_bytes();
     }
     seed
 }

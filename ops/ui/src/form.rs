@@ -3,7 +3,7 @@
 //! Each property of an object gets its own field. Nested objects and lists are entered as JSON. A handler without a
 //! schema gets one JSON field.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -57,7 +57,7 @@ impl<'a> InputField<'a> {
         }))
     }
 
-    fn render(&self, draft: &Draft) -> Markup {
+    fn render(&self, draft: &Draft) -> Html {
         let hint = html! { @if self.optional { "Optional. " } (self.about.unwrap_or_default()) };
         let control = draft.control(&self.name, self.label).hint(hint);
         let words = match &self.kind {
@@ -117,7 +117,7 @@ fn fields(schema: &Value) -> Vec<InputField<'_>> {
 }
 
 /// Renders the input fields for an argument.
-pub(crate) fn render(schema: &Value, draft: &Draft) -> Markup {
+pub(crate) fn render(schema: &Value, draft: &Draft) -> Html {
     html! { @for field in fields(schema) { (field.render(draft)) } }
 }
 

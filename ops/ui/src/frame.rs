@@ -5,7 +5,7 @@ use std::time::Duration;
 use abide_api::{Cluster, Node, NodeState, Severity, Time, Version};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use crate::page::PageContent;
 use crate::visit::Visit;
@@ -30,7 +30,7 @@ const SECTIONS: [(&str, &str, icon::Icon); 9] = [
     ("Audit log", "audit", icon::SHIELD),
 ];
 
-pub(crate) fn response(status: StatusCode, html: Markup) -> Response {
+pub(crate) fn response(status: StatusCode, html: Html) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "text/html; charset=utf-8"),
         (header::CONTENT_SECURITY_POLICY, POLICY),
@@ -111,7 +111,7 @@ pub(crate) fn bare(page: &PageContent) -> Response {
     response(page.status, document(&page.title, &html! { main class="bare" { (logo()) (page.body) } }))
 }
 
-fn document(title: &str, body: &Markup) -> Markup {
+fn document(title: &str, body: &Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -128,11 +128,11 @@ fn document(title: &str, body: &Markup) -> Markup {
     }
 }
 
-fn logo() -> Markup {
+fn logo() -> Html {
     html! { img src=(asset::url("icon.svg")) alt="" width="24" height="24"; }
 }
 
-fn navigation(visit: &Visit, problems: &str) -> Markup {
+fn navigation(visit: &Visit, problems: &str) -> Html {
     let segments = visit.here.segments();
     let current = match segments.first().map_or("", String::as_str) {
         "jobs" => "invocations",
@@ -157,7 +157,7 @@ fn navigation(visit: &Visit, problems: &str) -> Markup {
 }
 
 /// Renders the bar that the script shows when updates stop. It must be in the page before the node fails.
-fn lost_connection(cluster: &Cluster) -> Markup {
+fn lost_connection(cluster: &Cluster) -> Html {
     let others = cluster.nodes.iter().filter(|node| node.id != cluster.asked && node.state != Some(NodeState::Removed));
     html! {
         div id="lost" hidden {

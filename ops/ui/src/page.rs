@@ -17,7 +17,7 @@ mod sql;
 mod subscriptions;
 
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::api::ApiError;
 use crate::visit::Visit;
@@ -30,12 +30,12 @@ const PER_PAGE: usize = 50;
 pub(crate) struct PageContent {
     pub(crate) status: StatusCode,
     pub(crate) title: String,
-    pub(crate) body: Markup,
+    pub(crate) body: Html,
     pub(crate) is_live: bool,
 }
 
 impl PageContent {
-    pub(crate) fn new(title: impl Into<String>, body: Markup) -> Self {
+    pub(crate) fn new(title: impl Into<String>, body: Html) -> Self {
         Self { status: StatusCode::OK, title: title.into(), body, is_live: true }
     }
 }

@@ -278,8 +278,8 @@ async fn commands_with_user_text_are_quoted_for_the_shell() {
 fn postponed_transaction_is_not_labelled_as_failing() {
     use abide_api::{Cause, Status, Why, WhyLink};
     let mut invocation = Invocation { status: Status::BackingOff, ..Invocation::default() };
-    assert!(widget::status(&invocation).0.contains("Failing"));
+    assert!(widget::status(&invocation).into_string().contains("Failing"));
     let cause = Cause::Key { holder: None, ahead: 1 };
     invocation.why = Some(Why::new(vec![WhyLink { cause, ..WhyLink::default() }]));
-    assert!(widget::status(&invocation).0.contains("Retrying"));
+    assert!(widget::status(&invocation).into_string().contains("Retrying"));
 }

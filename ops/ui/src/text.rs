@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use abide_api::Time;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// Renders a time in UTC, which the script rewrites in the browser's zone. An absolute time needs no live updates.
-fn time(time: Time, format: &str) -> Markup {
+fn time(time: Time, format: &str) -> Html {
     let text = time.to_string();
     let date = text.get(..10).unwrap_or_default();
     let clock = text.get(11..19).unwrap_or_default();
@@ -20,27 +20,27 @@ fn time(time: Time, format: &str) -> Markup {
 }
 
 /// `3m ago`.
-pub(crate) fn ago(at: Time) -> Markup {
+pub(crate) fn ago(at: Time) -> Html {
     time(at, "ago")
 }
 
 /// `in 4s`, `at 18:02` or `now`.
-pub(crate) fn due(at: Time) -> Markup {
+pub(crate) fn due(at: Time) -> Html {
     time(at, "due")
 }
 
 /// `18:02 (in 1h 59m)`.
-pub(crate) fn until(at: Time) -> Markup {
+pub(crate) fn until(at: Time) -> Html {
     time(at, "until")
 }
 
 /// `18:02:33`.
-pub(crate) fn clock(at: Time) -> Markup {
+pub(crate) fn clock(at: Time) -> Html {
     time(at, "clock")
 }
 
 /// `18:02:33`, with the date unless it is today.
-pub(crate) fn moment(at: Time) -> Markup {
+pub(crate) fn moment(at: Time) -> Html {
     time(at, "moment")
 }
 
@@ -104,12 +104,12 @@ pub(crate) fn excerpt(text: &str, max: usize) -> String {
 }
 
 /// Renders `Service/key/handler` so that lines break at the slashes.
-pub(crate) fn name(target: &str) -> Markup {
+pub(crate) fn name(target: &str) -> Html {
     html! { @for (index, part) in target.split('/').enumerate() { @if index > 0 { "/" wbr; } (part) } }
 }
 
 /// Renders a message with its `backquoted` parts as code.
-pub(crate) fn prose(text: &str) -> Markup {
+pub(crate) fn prose(text: &str) -> Html {
     if text.matches('`').count() % 2 == 1 {
         return html! { (text) };
     }
@@ -117,7 +117,7 @@ pub(crate) fn prose(text: &str) -> Markup {
 }
 
 /// Renders a message of the node with a capital first letter, unless it starts with a name such as `n2`.
-pub(crate) fn sentence(text: &str) -> Markup {
+pub(crate) fn sentence(text: &str) -> Html {
     let is_word = text
         .split(' ')
         .next()

@@ -10,7 +10,6 @@ const PAGE_ADDRESS: &str = "CHAT_PAGE";
 
 /// Runs the program, like [`abide::ServerBuilder::serve`]. If the second address cannot be bound, only the ingress
 /// serves the page.
-#[must_use]
 pub fn serve() -> ExitCode {
     let address = std::env::var_os(PAGE_ADDRESS).map(|address| address.to_string_lossy().parse());
     let Ok(address) = address.transpose() else {

@@ -267,13 +267,11 @@ impl ServerBuilder {
     /// With `--check ADMIN_URL` or `--check SNAPSHOT_LOCATION`, this starts no node. It checks the bound code against
     /// the stored data and the unfinished work there. The exit code is 0 if a deploy is safe, 1 if it is not, and 2 if
     /// the check could not finish.
-    #[must_use]
     pub fn serve(self) -> ExitCode {
         self.serve_with(std::env::args_os().skip(1))
     }
 
     /// Like [`ServerBuilder::serve`], but reads `flags` instead of the command line.
-    #[must_use]
     pub fn serve_with(self, flags: impl IntoIterator<Item = OsString>) -> ExitCode {
         let flags: Vec<_> = flags.into_iter().collect();
         if check::is_requested(&flags) {

@@ -42,10 +42,10 @@ fn expand(seed: u64) -> [u8; 32] {
     const INCREMENT: u64 = 11_634_580_027_462_260_723;
     let mut state = seed;
     let mut key = [0; 32];
-    for word in key.chunks_exact_mut(4) {
+    for word in key.as_chunks_mut::<4>().0 {
         state = state.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT);
         let mixed = ((state ^ (state >> 18)) >> 27) as u32;
-        word.copy_from_slice(&mixed.rotate_right((state >> 59) as u32).to_le_bytes());
+        *word = mixed.rotate_right((state >> 59) as u32).to_le_bytes();
     }
     key
 }

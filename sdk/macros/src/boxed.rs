@@ -3,14 +3,14 @@
 use proc_macro2::TokenStream;
 use quote::quote;
 use syn::visit_mut::{self, VisitMut};
-use syn::{ItemFn, Receiver, ReturnType, TypeReference, parse_quote};
+use syn::{ItemFn, Receiver, ReceiverKind, ReturnType, TypeReference, parse_quote};
 
 /// Gives all borrowed arguments the lifetime of the future.
 struct CallLifetime;
 
 impl VisitMut for CallLifetime {
     fn visit_receiver_mut(&mut self, receiver: &mut Receiver) {
-        if let Some((_, lifetime)) = &mut receiver.reference {
+        if let ReceiverKind::Reference(_, lifetime, _) = &mut receiver.kind {
             lifetime.get_or_insert_with(|| parse_quote!('call));
         }
     }
@@ -21,7 +21,7 @@ impl VisitMut for CallLifetime {
     }
 }
 
-pub(crate) fn expand(ItemFn { attrs, vis, mut sig, block }: ItemFn) -> TokenStream {
+pub(crate) fn expand(ItemFn { attrs, vis, mut sig, block, .. }: ItemFn) -> TokenStream {
     CallLifetime.visit_signature_mut(&mut sig);
     sig.generics.params.insert(0, parse_quote!('call));
     let output = match &sig.output {

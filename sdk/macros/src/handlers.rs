@@ -115,7 +115,7 @@ fn method(item: &mut ImplItem) -> Option<&mut ImplItemFn> {
 }
 
 fn entity(item: &ItemImpl) -> Result<Ident> {
-    if let Some((_, path, _)) = &item.trait_ {
+    if let Some((path, _)) = &item.trait_ {
         let message = "handlers are inherent methods: write `impl Type { … }` without a trait";
         return Err(Error::new(path.span(), message));
     }

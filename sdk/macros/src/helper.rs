@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use proc_macro2::{TokenStream, TokenTree};
 use quote::{ToTokens as _, quote};
 use syn::ext::IdentExt as _;
-use syn::{Error, ImplItemFn, ItemImpl, Result, Type, parse_quote};
+use syn::{Error, ImplItemFn, ItemImpl, Receiver, ReceiverKind, Result, parse_quote};
 
 use crate::awaits::{self, BodyOwner};
 use crate::guards;
@@ -17,9 +17,10 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
         return Err(Error::new_spanned(options, "a helper has no options, because it runs with those of its handler"));
     }
     let mut method: ImplItemFn = syn::parse2(item).map_err(|error| Error::new(error.span(), USAGE))?;
-    let is_exclusive = match method.sig.receiver().map(|receiver| &*receiver.ty) {
-        Some(Type::Reference(receiver)) => receiver.mutability.is_some(),
-        Some(_) => return Err(Error::new(method.sig.ident.span(), USAGE)),
+    let is_exclusive = match method.sig.receiver() {
+        Some(receiver) => {
+            crate::signature::borrows_mutably(receiver).ok_or_else(|| Error::new(method.sig.ident.span(), USAGE))?
+        }
         None => false,
     };
     let errors = guards::check_helper(&mut method).into_iter().map(Error::into_compile_error);
@@ -75,7 +76,7 @@ impl CalledMethods {
 /// Returns the error for a method that its block calls, and that is no valid handler for `reason`.
 pub(crate) fn advice(method: &ImplItemFn, reason: &Error) -> Error {
     let remedy = match method.sig.receiver() {
-        Some(receiver) if receiver.reference.is_some() => "mark it with `#[abide::helper]`",
+        Some(Receiver { kind: ReceiverKind::Reference(..), .. }) => "mark it with `#[abide::helper]`",
         _ => "move it to an `impl` block without `#[handlers]`",
     };
     let message = format!(

@@ -54,7 +54,7 @@ impl DefaultSearch<'_> {
     }
 
     fn is_default(&self, item: &ItemImpl) -> bool {
-        let implemented = item.trait_.as_ref().and_then(|(_, path, _)| path.segments.last());
+        let implemented = item.trait_.as_ref().and_then(|(path, _)| path.segments.last());
         implemented.is_some_and(|last| last.ident == "Default")
             && matches!(&*item.self_ty, Type::Path(ty) if ty.path.is_ident(self.name))
     }

@@ -3,7 +3,10 @@
 use proc_macro2::{Ident, Span};
 use syn::ext::IdentExt as _;
 use syn::spanned::Spanned as _;
-use syn::{Error, FnArg, GenericArgument, ImplItemFn, Pat, PatType, PathArguments, Receiver, Result, ReturnType, Type};
+use syn::{
+    Error, FnArg, GenericArgument, ImplItemFn, Pat, PatType, PathArguments, Receiver, ReceiverKind, Result, ReturnType,
+    Type,
+};
 
 /// How a handler runs, from its receiver and context.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -103,12 +106,23 @@ fn receiver(method: &ImplItemFn) -> Result<bool> {
     let by_value =
         "a handler does not take `self` by value: write `&mut self` to change the object, `&self` to read it";
     match method.sig.inputs.first() {
-        Some(FnArg::Receiver(Receiver { reference: Some(_), mutability, .. })) => Ok(mutability.is_some()),
+        Some(FnArg::Receiver(Receiver { kind: ReceiverKind::Reference(_, _, mutability), .. })) => {
+            Ok(mutability.is_some())
+        }
         Some(FnArg::Receiver(receiver)) => Err(Error::new(receiver.span(), by_value)),
         _ => {
             let message = "a handler takes `&mut self` or `&self` as its first parameter";
             Err(Error::new(method.sig.ident.span(), message))
         }
+    }
+}
+
+/// Returns `None` if the method does not take `self` by reference.
+pub(crate) fn borrows_mutably(receiver: &Receiver) -> Option<bool> {
+    match &receiver.kind {
+        ReceiverKind::Reference(_, _, mutability) => Some(mutability.is_some()),
+        ReceiverKind::Typed(_, ty) if let Type::Reference(reference) = &**ty => Some(reference.mutability.is_some()),
+        _ => None,
     }
 }
 

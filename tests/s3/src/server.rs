@@ -55,7 +55,7 @@ async fn answer(
     let fault = bucket.count_request(request.headers());
     let is_put = request.method() == hyper::Method::PUT;
     let status = match fault {
-        Some(Fault::Refused) => return Err(HttpError::new("refused".into())),
+        Some(Fault::Refused) => return Err(HttpError::from_std_error("refused".into())),
         Some(Fault::Unavailable) => Some((503, "SlowDown")),
         Some(Fault::Denied) => Some((403, "AccessDenied")),
         Some(Fault::NoConditions) if is_put && is_conditional(&request) => Some((501, "NotImplemented")),
@@ -78,7 +78,7 @@ async fn answer(
     request.extensions_mut().insert(fault);
     let answer = service.call(request).await;
     if fault == Some(Fault::LostPuts) && is_put {
-        return Err(HttpError::new("the answer is lost".into()));
+        return Err(HttpError::from_std_error("the answer is lost".into()));
     }
     answer
 }

@@ -6,7 +6,7 @@ use abide_model::command::{
 use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey};
 use abide_model::table::{self, Objects};
-use abide_model::view::{RawView, View as _, Write, WriteOp};
+use abide_model::view::{RawView, Write, WriteOp};
 use abide_storage::{LogBatch, LogStore, MemLog, MemState, Overlay};
 use bytes::Bytes;
 

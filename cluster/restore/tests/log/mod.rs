@@ -279,7 +279,8 @@ async fn erasure_of_a_parent_after_the_restore_hides_its_key_in_the_past_of_the_
         head.number += 1;
         head.restored_at.push(after + 1);
         child.claim(&head).await.unwrap();
-        let expected = Some(record_erasure(&old, FOUNDED_AT, 1, "ada").await).filter(|_| is_hidden);
+        let erasure = record_erasure(&old, FOUNDED_AT, 1, "ada").await;
+        let expected = is_hidden.then_some(erasure);
         let scope = ErasureScope::WithRelatives;
         let saved = SavedErasures::read_selected(&child, scope, founded_at, NOW, &undone, |_| true).await.unwrap();
         assert_eq!(saved.covering("Account", "ada", tables.view(), Millis(0)).unwrap(), expected);

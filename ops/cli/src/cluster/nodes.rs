@@ -210,7 +210,7 @@ fn row(node: &Node, style: &Style) -> Vec<TableCell> {
         NodeState::Removed => Tone::Faint,
         NodeState::Draining | NodeState::Unknown => Tone::Warning,
     };
-    let number = |number: usize| TableCell::number(Some(number).filter(|_| !is_removed(node)));
+    let number = |number: usize| TableCell::number((!is_removed(node)).then_some(number));
     let text = |text: &Option<String>| TableCell::from(text.as_deref().map(clean));
     vec![
         clean(&node.id).into(),

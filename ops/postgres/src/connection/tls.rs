@@ -90,6 +90,7 @@ impl PostgresTls {
 
     /// Reads the files each time, so a new connection uses renewed certificates.
     pub(crate) fn connector(&self) -> Result<MakeRustlsConnect, CertificateFileError> {
+        #[allow(deprecated, reason = "rustls 0.23.48 deprecates `ring`, but its successor needs a long C build")]
         let provider = Arc::new(ring::default_provider());
         let algorithms = provider.signature_verification_algorithms;
         let verifier = PostgresVerifier { check: self.check, trusted: self.trusted()?, algorithms };

@@ -1,6 +1,6 @@
 //! The buttons that start actions. A button renders as nothing if the user's role may not use it.
 
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 
 use super::panel::hidden;
 use crate::address::Address;
@@ -74,17 +74,17 @@ impl Action {
     }
 
     /// Renders a button that opens the action's question or form.
-    pub(crate) fn opens(&self, label: &str) -> Markup {
+    pub(crate) fn opens(&self, label: &str) -> Html {
         html! { @if self.is_allowed { a.button.primary[self.is_primary] href=(self.address) data-panel { (label) } } }
     }
 
     /// Renders a button that submits at once. An action that starts an invocation must use [`Self::opens`] to get an
     /// idempotency key.
-    pub(crate) fn submits(&self, label: &str) -> Markup {
+    pub(crate) fn submits(&self, label: &str) -> Html {
         self.form(None, html! { button.primary[self.is_primary] { (label) } })
     }
 
-    pub(crate) fn form(&self, id: Option<&str>, controls: impl Render) -> Markup {
+    pub(crate) fn form(&self, id: Option<&str>, controls: impl ToHtml) -> Html {
         html! {
             @if self.is_allowed {
                 form id=[id] method="post" action="/ui/do" {

@@ -3,7 +3,7 @@
 use abide_api::input::quote;
 use abide_api::{Handler, InvokeBody, Invoked, Outcome, Service, Version};
 use axum::http::{Method, StatusCode};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::value::RawValue;
 
 use super::{Action, Draft, Panel, Reply, Subject};
@@ -34,7 +34,7 @@ fn input(handler: &Handler, draft: &Draft) -> Result<Option<Box<RawValue>>, ApiE
     handler.input_json_schema.as_ref().map_or_else(|| draft.json("value"), |schema| form::read(schema, draft))
 }
 
-pub(super) async fn panel(visit: &Visit, draft: &Draft, answer: Option<Markup>) -> Result<Panel, ApiError> {
+pub(super) async fn panel(visit: &Visit, draft: &Draft, answer: Option<Html>) -> Result<Panel, ApiError> {
     let (service, handler) = target(visit, draft).await?;
     let input = input(&handler, draft).ok().flatten();
     let curl = curl(visit, &service, &handler, draft.fields.filled("key"), input.as_deref().map(RawValue::get)).await;

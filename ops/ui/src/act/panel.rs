@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 
 use axum::http::StatusCode;
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 use serde_json::value::RawValue;
 
 use crate::address::{Address, Fields};
@@ -89,7 +89,7 @@ pub(crate) struct Control<'a> {
     name: &'a str,
     label: &'a str,
     value: Option<&'a str>,
-    hint: Markup,
+    hint: Html,
     error: Option<&'a ApiError>,
 }
 
@@ -99,18 +99,18 @@ impl<'a> Control<'a> {
         Self { value: self.value.or(Some(value)), ..self }
     }
 
-    pub(crate) fn hint(self, hint: impl Render) -> Self {
-        Self { hint: hint.render(), ..self }
+    pub(crate) fn hint(self, hint: impl ToHtml) -> Self {
+        Self { hint: hint.to_html(), ..self }
     }
 
-    pub(crate) fn input(self, kind: &str) -> Markup {
+    pub(crate) fn input(self, kind: &str) -> Html {
         self.labelled(&html! {
             input type=(kind) name=(self.name) value=[self.value] aria-invalid=[self.error.map(|_| "true")]
                 autocomplete="off" spellcheck="false";
         })
     }
 
-    pub(crate) fn editor(self) -> Markup {
+    pub(crate) fn editor(self) -> Html {
         let value = self.value.unwrap_or_default();
         self.labelled(&html! {
             textarea name=(self.name) rows=(value.lines().count().clamp(4, 18)) aria-invalid=[self.error.map(|_| "true")]
@@ -119,7 +119,7 @@ impl<'a> Control<'a> {
     }
 
     /// Renders a choice between pairs of value and label.
-    pub(crate) fn select<T: AsRef<str>>(self, options: impl IntoIterator<Item = (T, T)>) -> Markup {
+    pub(crate) fn select<T: AsRef<str>>(self, options: impl IntoIterator<Item = (T, T)>) -> Html {
         self.labelled(&html! {
             select name=(self.name) { @for (value, label) in options {
                 option value=(value.as_ref()) selected[self.value == Some(value.as_ref())] { (label.as_ref()) }
@@ -127,12 +127,12 @@ impl<'a> Control<'a> {
         })
     }
 
-    fn labelled(&self, control: &Markup) -> Markup {
+    fn labelled(&self, control: &Html) -> Html {
         html! {
             label {
                 (self.label) (control)
                 @if let Some(error) = self.error { small class="invalid" role="alert" { (text::prose(&error.message)) } }
-                @else if !self.hint.0.is_empty() { small { (self.hint) } }
+                @else if !widget::is_blank(&self.hint) { small { (self.hint) } }
             }
         }
     }
@@ -142,7 +142,7 @@ impl<'a> Control<'a> {
 pub(super) struct Panel {
     pub(super) title: String,
     class: &'static str,
-    body: Markup,
+    body: Html,
     submit: Option<String>,
     dismiss: &'static str,
     is_destructive: bool,
@@ -165,11 +165,11 @@ impl Panel {
         }
     }
 
-    pub(super) fn question(title: impl Into<String>, body: impl Render, submit: impl Into<String>) -> Self {
-        Self { class: "question", body: body.render(), submit: Some(submit.into()), ..Self::message(title) }
+    pub(super) fn question(title: impl Into<String>, body: impl ToHtml, submit: impl Into<String>) -> Self {
+        Self { class: "question", body: body.to_html(), submit: Some(submit.into()), ..Self::message(title) }
     }
 
-    pub(super) fn form(title: impl Into<String>, body: Markup, submit: impl Into<String>) -> Self {
+    pub(super) fn form(title: impl Into<String>, body: Html, submit: impl Into<String>) -> Self {
         Self { class: "side", ..Self::question(title, body, submit) }
     }
 
@@ -181,9 +181,9 @@ impl Panel {
         Self { failure: Some(heading), ..self }
     }
 
-    pub(super) fn render(&self, draft: &Draft) -> Markup {
+    pub(super) fn render(&self, draft: &Draft) -> Html {
         // A control may be missing, for example if the handler's schema has changed.
-        let is_at_field = self.body.0.contains("class=\"invalid\"");
+        let is_at_field = self.body.clone().into_string().contains("class=\"invalid\"");
         html! {
             form class={ "panel " (self.class) } method="post" action="/ui/do" {
                 header {
@@ -208,6 +208,6 @@ impl Panel {
     }
 }
 
-pub(crate) fn hidden(name: &str, value: &str) -> Markup {
+pub(crate) fn hidden(name: &str, value: &str) -> Html {
     html! { input type="hidden" name=(name) value=(value); }
 }

@@ -2,7 +2,7 @@
 
 use abide_api::{InvocationDetails, InvocationOrder, JournalEntry, Renewed, RestartBody};
 use axum::http::{Method, StatusCode};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::panel::hidden;
 use super::{Draft, Panel, Reply, invocation};
@@ -22,7 +22,7 @@ fn has_stored_journal(found: &InvocationDetails) -> bool {
 }
 
 /// Renders the latest repeat with its status, if the invocation has one.
-pub(crate) async fn repeat_notice(visit: &Visit, found: &InvocationDetails) -> Markup {
+pub(crate) async fn repeat_notice(visit: &Visit, found: &InvocationDetails) -> Html {
     let Some(id) = &found.latest_repeat else { return html! {} };
     let latest = visit.api.get::<InvocationDetails>(Address::new("/invocations").join(id)).await.ok();
     let text = html! {

@@ -2,7 +2,7 @@
 
 use abide_api::{CatchUp, Overlap, Schedule, ScheduleBody, ScheduleDetails};
 use axum::http::{Method, StatusCode};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::panel::hidden;
 use super::{Draft, Panel, Reply, invalid_form};
@@ -50,7 +50,7 @@ pub(super) async fn panel(visit: &Visit, draft: &Draft) -> Result<Panel, ApiErro
     })
 }
 
-fn editor(found: &ScheduleDetails, draft: &Draft) -> Markup {
+fn editor(found: &ScheduleDetails, draft: &Draft) -> Html {
     let schedule = &found.schedule;
     let (kind, when) = rule(schedule);
     html! {

@@ -1,7 +1,7 @@
 //! The audit log.
 
 use abide_api::{Audit, AuditEntry};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PER_PAGE, PageContent};
 use crate::address::Address;
@@ -40,7 +40,7 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
     Ok(PageContent::new("Audit log", body))
 }
 
-fn row(entry: &AuditEntry) -> Markup {
+fn row(entry: &AuditEntry) -> Html {
     let (tone, result) = match entry.status {
         200..400 => ("good", "Done"),
         401 | 403 => ("bad", "Denied"),

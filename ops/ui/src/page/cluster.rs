@@ -1,7 +1,7 @@
 //! The cluster page: problems, nodes and partitions.
 
 use abide_api::{Cluster, ContinuousBackup, Node, NodeState, Partition, Severity};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PageContent, now};
 use crate::act::{Action, Subject};
@@ -49,7 +49,7 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
     Ok(PageContent::new("Cluster", body))
 }
 
-fn restorable(continuous: &ContinuousBackup) -> Markup {
+fn restorable(continuous: &ContinuousBackup) -> Html {
     let state =
         html! { small { "Lag " (text::span(continuous.lag_ms)) " · window " (text::span(continuous.window_ms)) } };
     let ranges = continuous.ranges.iter().rev().map(|range| {
@@ -66,7 +66,7 @@ pub(super) fn tone(severity: Severity) -> &'static str {
     }
 }
 
-fn node(visit: &Visit, cluster: &Cluster, node: &Node) -> Markup {
+fn node(visit: &Visit, cluster: &Cluster, node: &Node) -> Html {
     // The node's own counts leave out `meta`, which this page lists.
     let leads = cluster.partitions.iter().filter(|partition| partition.leader.as_ref() == Some(&node.id)).count();
     let replicas = cluster
@@ -111,7 +111,7 @@ fn node(visit: &Visit, cluster: &Cluster, node: &Node) -> Markup {
     }
 }
 
-fn partition(visit: &Visit, cluster: &Cluster, partition: &Partition) -> Markup {
+fn partition(visit: &Visit, cluster: &Cluster, partition: &Partition) -> Html {
     let has_just_stopped = |id: &str| cluster.nodes.iter().any(|node| node.id == id && node.just_stopped);
     let followers = || partition.replicas.iter().filter(|replica| partition.leader.as_ref() != Some(&replica.node));
     let moves = html! {

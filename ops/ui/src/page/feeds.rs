@@ -1,14 +1,14 @@
 //! The card that shows the feed and the projection of a service.
 
 use abide_api::{FeedList, FeedSummary, ProjectionList, ProjectionStatus, ProjectionSummary, Service};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::indexes::{LIST_TIMEOUT, badge};
 use crate::address::Address;
 use crate::visit::Visit;
 use crate::{text, widget};
 
-pub(super) async fn card(visit: &Visit, service: &Service) -> Markup {
+pub(super) async fn card(visit: &Visit, service: &Service) -> Html {
     if !service.kind.is_keyed() {
         return html! {};
     }
@@ -33,11 +33,11 @@ pub(super) async fn card(visit: &Visit, service: &Service) -> Markup {
     })
 }
 
-fn feed_facts(feed: &FeedSummary) -> Markup {
+fn feed_facts(feed: &FeedSummary) -> Html {
     html! { dt { "Feed" } dd { (badge(feed.status)) " " (text::count(feed.changes, "change")) } }
 }
 
-fn projection_facts(projection: &ProjectionSummary) -> Markup {
+fn projection_facts(projection: &ProjectionSummary) -> Html {
     let status = match projection.status {
         ProjectionStatus::Current => widget::badge("good", "Current"),
         ProjectionStatus::Copying => widget::badge("busy", "Copying"),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use abide_api::{IndexList, IndexStatus, IndexSummary, IndexUsage};
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address::Address;
 use crate::api::ApiError;
@@ -25,7 +25,7 @@ pub(super) async fn fetch(visit: &Visit, service: &str) -> Result<Vec<IndexSumma
     Ok(tokio::time::timeout(LIST_TIMEOUT, list).await.map_err(late)??.indexes)
 }
 
-pub(super) fn card(visit: &Visit, found: Result<Vec<IndexSummary>, ApiError>) -> Markup {
+pub(super) fn card(visit: &Visit, found: Result<Vec<IndexSummary>, ApiError>) -> Html {
     if found.as_ref().is_ok_and(Vec::is_empty) {
         return html! {};
     }
@@ -33,7 +33,7 @@ pub(super) fn card(visit: &Visit, found: Result<Vec<IndexSummary>, ApiError>) ->
     widget::card("Indexes", "", table)
 }
 
-fn row(visit: &Visit, index: &IndexSummary) -> Markup {
+fn row(visit: &Visit, index: &IndexSummary) -> Html {
     let usage = match index.usage {
         IndexUsage::Declared => "Declared in the code",
         IndexUsage::Operator => "Created by an operator",
@@ -61,11 +61,11 @@ fn row(visit: &Visit, index: &IndexSummary) -> Markup {
     }
 }
 
-fn status(index: &IndexSummary) -> Markup {
+fn status(index: &IndexSummary) -> Html {
     html! { (badge(index.status)) @if let Some(progress) = index.progress() { small { (progress) } } }
 }
 
-pub(super) fn badge(status: IndexStatus) -> Markup {
+pub(super) fn badge(status: IndexStatus) -> Html {
     match status {
         IndexStatus::Ready => widget::badge("good", "Ready"),
         IndexStatus::Building => widget::badge("busy", "Building"),

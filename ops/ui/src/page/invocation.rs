@@ -8,7 +8,7 @@ mod timeline;
 use abide_api::InvocationOrder::{Cancel, Kill, Pause, Purge, Reschedule, Restart, Resume};
 use abide_api::{Attempt, Cause, Invocation, InvocationDetails, Next, Outcome, Status, WhyLink};
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use self::search::StepFilter;
 use super::PageContent;
@@ -53,7 +53,7 @@ pub(super) async fn page(visit: &Visit, id: &str) -> Result<PageContent, ApiErro
     Ok(PageContent { is_live: filter.is_none(), ..PageContent::new(&found.target, body) })
 }
 
-fn retention_advice() -> Markup {
+fn retention_advice() -> Html {
     text::prose(
         "Set `journal_retention` on the handler to keep the steps and the input of its next calls. \
          In Rust: `#[handler(journal_retention = \"1d\")]`",
@@ -72,7 +72,7 @@ fn gone(id: &str) -> PageContent {
 }
 
 /// Renders the reason why the invocation waits or has failed.
-fn situation(visit: &Visit, found: &InvocationDetails) -> Markup {
+fn situation(visit: &Visit, found: &InvocationDetails) -> Html {
     let last_error =
         found.last_failure.as_ref().map(|last| html! { h2 { "Last error before the end" } (value::failure(last)) });
     match (&found.outcome, last_error) {
@@ -110,7 +110,7 @@ fn situation(visit: &Visit, found: &InvocationDetails) -> Markup {
 }
 
 /// Renders a form for the value that the end of the chain waits for, if an operator can supply it.
-fn answer(visit: &Visit, last: &WhyLink) -> Markup {
+fn answer(visit: &Visit, last: &WhyLink) -> Html {
     let order = match &last.cause {
         Cause::Awakeable { signal } => format!("awakeables/{signal}"),
         Cause::Signal { name } => format!("signals/{name}"),
@@ -126,7 +126,7 @@ fn answer(visit: &Visit, last: &WhyLink) -> Markup {
 }
 
 /// Renders the orders that the invocation's status allows.
-fn orders(visit: &Visit, found: &Invocation) -> Markup {
+fn orders(visit: &Visit, found: &Invocation) -> Html {
     let order = |order| invocation::action(visit, order, &found.id);
     html! {
         @match found.status {
@@ -150,7 +150,7 @@ fn orders(visit: &Visit, found: &Invocation) -> Markup {
     }
 }
 
-fn attempts(found: &InvocationDetails) -> Markup {
+fn attempts(found: &InvocationDetails) -> Html {
     let Some(oldest) = found.attempts.first() else { return html! {} };
     let total = u64::from(found.attempts_failed);
     let row = |(age, attempt): (u64, &Attempt)| {

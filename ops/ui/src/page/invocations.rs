@@ -6,7 +6,7 @@ mod toolbar;
 
 use abide_api::input::quote;
 use abide_api::{Invocation, Invocations, Services, Sort, Status, search_filter};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PER_PAGE, PageContent};
 use crate::act::Subject;
@@ -66,7 +66,7 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     PageContent::new("Invocations", body)
 }
 
-fn list(visit: &Visit, found: &Invocations) -> Markup {
+fn list(visit: &Visit, found: &Invocations) -> Html {
     let offset = found.matches.as_ref().map_or(0, |matches| matches.offset);
     html! {
         (gaps(found))
@@ -98,13 +98,13 @@ fn sample_note(found: &Invocations) -> &'static str {
 }
 
 /// Warns if partitions or nodes are missing from a list.
-pub(super) fn gaps(found: &Invocations) -> Markup {
+pub(super) fn gaps(found: &Invocations) -> Html {
     let missing = found.matches.as_ref().map(|matches| matches.missing.join(", ")).unwrap_or_default();
     html! { @if !missing.is_empty() { (widget::notice("warn", format!("This list is incomplete: {missing} did not respond."))) } }
 }
 
 /// Renders the start of a list on another page. `all` is the address of the whole list.
-pub(super) fn excerpt(found: Result<Invocations, ApiError>, all: &Address) -> Markup {
+pub(super) fn excerpt(found: Result<Invocations, ApiError>, all: &Address) -> Html {
     widget::or_error(found, |found| {
         html! {
             (gaps(&found))
@@ -114,7 +114,7 @@ pub(super) fn excerpt(found: Result<Invocations, ApiError>, all: &Address) -> Ma
     })
 }
 
-pub(super) fn excerpt_footer(found: &Invocations, all: &Address) -> Markup {
+pub(super) fn excerpt_footer(found: &Invocations, all: &Address) -> Html {
     html! {
         footer {
             span { (found.invocations.len()) " of " (text::number(total(found))) (sample_note(found)) }
@@ -123,7 +123,7 @@ pub(super) fn excerpt_footer(found: &Invocations, all: &Address) -> Markup {
     }
 }
 
-fn table(invocations: &[Invocation], list: &Address, is_selectable: bool) -> Markup {
+fn table(invocations: &[Invocation], list: &Address, is_selectable: bool) -> Html {
     let has_callers = invocations.iter().any(|invocation| invocation.caller.is_some());
     let current: Sort = list.get("sort").parse().unwrap_or_default();
     let column = |title: &str, class: &str, sorts: &[Sort]| {
@@ -158,7 +158,7 @@ struct RowCells {
     has_callers: bool,
 }
 
-fn row(invocation: &Invocation, cells: RowCells) -> Markup {
+fn row(invocation: &Invocation, cells: RowCells) -> Html {
     // A turn is accepted and completed by one log entry, so its duration is unknown.
     let end = invocation.completed_at.filter(|end| *end > invocation.created_at);
     html! {

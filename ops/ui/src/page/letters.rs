@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use abide_api::{Content, Letter, LetterDetails, Letters, ProblemKind};
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PER_PAGE, PageContent};
 use crate::act::{Action, Subject};
@@ -69,7 +69,7 @@ pub(super) async fn list(visit: &Visit) -> Result<PageContent, ApiError> {
 }
 
 /// Offers the handlers of the letters on this page, unless they all have the same one and no handler is selected.
-fn handler_tabs(service: &str, selected: &str, letters: &[Letter]) -> Markup {
+fn handler_tabs(service: &str, selected: &str, letters: &[Letter]) -> Html {
     let handlers: BTreeSet<_> = match selected {
         "" => letters.iter().filter_map(|letter| letter.target_handler_name.as_deref()).collect(),
         selected => BTreeSet::from([selected]),
@@ -85,7 +85,7 @@ fn handler_tabs(service: &str, selected: &str, letters: &[Letter]) -> Markup {
     }
 }
 
-fn row(visit: &Visit, letter: &Letter) -> Markup {
+fn row(visit: &Visit, letter: &Letter) -> Html {
     let place = &letter.place;
     let page = Address::new(LIST).join(&place.service).join(&place.partition).join(&place.seq.to_string());
     let target = letter.target.as_ref().unwrap_or(&place.service);
@@ -102,7 +102,7 @@ fn row(visit: &Visit, letter: &Letter) -> Markup {
     }
 }
 
-fn actions(visit: &Visit, Letter { place, .. }: &Letter, is_primary: bool) -> Markup {
+fn actions(visit: &Visit, Letter { place, .. }: &Letter, is_primary: bool) -> Html {
     let action = |order| {
         Action::new(visit, Subject::Letter, order)
             .with("service", &place.service)

@@ -5,7 +5,7 @@ mod problems;
 mod welcome;
 
 use abide_api::{Backlog, Cluster, History, NodeState, Now, Status, TroubleKind};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::PageContent;
 use crate::address::Address;
@@ -43,7 +43,7 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     PageContent::new("Overview", body)
 }
 
-pub(super) fn cluster_line(cluster: &Cluster) -> Markup {
+pub(super) fn cluster_line(cluster: &Cluster) -> Html {
     let nodes = || cluster.nodes.iter().filter(|node| node.state != Some(NodeState::Removed));
     let led = cluster.partitions.iter().filter(|partition| partition.leader.is_some()).count();
     html! {
@@ -74,7 +74,7 @@ fn total_backlog(now: &Now) -> Option<Backlog> {
     })
 }
 
-fn backlog_tile(now: &Now) -> Markup {
+fn backlog_tile(now: &Now) -> Html {
     let backlog = total_backlog(now);
     let total = backlog.unwrap_or_default();
     html! {
@@ -86,7 +86,7 @@ fn backlog_tile(now: &Now) -> Markup {
     }
 }
 
-fn numbers(now: &Now, history: Option<&History>) -> Markup {
+fn numbers(now: &Now, history: Option<&History>) -> Html {
     let counts = now.counts();
     let about_failing = match keep_failing(now) {
         0 => "Retried automatically".to_owned(),

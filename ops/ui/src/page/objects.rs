@@ -7,7 +7,7 @@ mod preview;
 
 use abide_api::{Erasure, IndexSummary, Service, Services, Sort, State};
 use axum::http::StatusCode;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PER_PAGE, PageContent, indexes, invocations};
 use crate::act::{Action, Subject, call};
@@ -20,8 +20,8 @@ use crate::{filter, text};
 
 /// The parts of the list that depend on its order.
 struct ObjectListing {
-    form: Markup,
-    rows: Result<Markup, ApiError>,
+    form: Html,
+    rows: Result<Html, ApiError>,
     command: String,
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn list(visit: &Visit) -> Result<PageContent, ApiError> {
     Ok(PageContent::new("Objects", body))
 }
 
-fn order_picker(visit: &Visit, service: &str, all: &[IndexSummary]) -> Markup {
+fn order_picker(visit: &Visit, service: &str, all: &[IndexSummary]) -> Html {
     if all.is_empty() || !indexes::may_query(visit) {
         return html! {};
     }
@@ -86,7 +86,7 @@ fn erase(visit: &Visit, order: &str, service: &str, key: &str) -> Action {
     Action::new(visit, Subject::Erasure, order).with("service", service).with("key", key)
 }
 
-fn progress(erasure: &Erasure) -> Markup {
+fn progress(erasure: &Erasure) -> Html {
     let removed = erasure.removed.words();
     let message = match erasure.finished_at {
         Some(_) => format!("Erased {removed}. Run `abide cluster compact` to remove the bytes from the data folders."),
@@ -126,7 +126,7 @@ pub(super) async fn one(visit: &Visit, service: &str, key: &str) -> PageContent 
         a class="button" href=(Address::service(service)) { "Show service" }
         // These forms read the empty key as no key, so a pause would cover the whole service.
         @if !key.is_empty() {
-            @if !forms.0.is_empty() { (widget::dropdown("Call a handler", forms)) }
+            @if !widget::is_blank(&forms) { (widget::dropdown("Call a handler", forms)) }
             (holds.switch(None))
         }
         (erase(visit, "key", service, key).opens("Erase"))
@@ -143,7 +143,7 @@ pub(super) async fn one(visit: &Visit, service: &str, key: &str) -> PageContent 
     PageContent::new(name, body)
 }
 
-fn fields(visit: &Visit, state: &State) -> Markup {
+fn fields(visit: &Visit, state: &State) -> Html {
     if state.fields.is_empty() && state.binary.is_empty() {
         return widget::empty(icon::CUBE, "No state.", "Fields appear when a handler sets them.");
     }

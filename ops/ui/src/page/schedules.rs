@@ -4,7 +4,7 @@ use abide_api::{
     Invocation, InvocationOrder, Journal, Role, Schedule, ScheduleDetails, ScheduleStatus, Schedules, Sort,
 };
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PER_PAGE, PageContent, invocations};
 use crate::act::{Action, Subject, invocation};
@@ -33,7 +33,7 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     PageContent::new("Schedules", body)
 }
 
-async fn rules(visit: &Visit) -> Result<Markup, ApiError> {
+async fn rules(visit: &Visit) -> Result<Html, ApiError> {
     let path = Address::new("/schedules");
     let (mut schedules, footer) = if let Some(name) = visit.here.query.filled("name") {
         let found: ScheduleDetails = visit.api.get(path.join(name)).await?;
@@ -60,7 +60,7 @@ async fn rules(visit: &Visit) -> Result<Markup, ApiError> {
     Ok(html! { (widget::table(&columns, schedules.iter().map(|schedule| rule(visit, schedule)))) (footer) })
 }
 
-fn rule(visit: &Visit, schedule: &Schedule) -> Markup {
+fn rule(visit: &Visit, schedule: &Schedule) -> Html {
     let action = |order| Action::new(visit, Subject::Schedule, order).with("id", &schedule.name);
     let is_paused = schedule.status == ScheduleStatus::Paused;
     let is_retired = schedule.status == ScheduleStatus::Retired;
@@ -104,7 +104,7 @@ fn rule(visit: &Visit, schedule: &Schedule) -> Markup {
     }
 }
 
-async fn delayed(visit: &Visit) -> Result<Markup, ApiError> {
+async fn delayed(visit: &Visit) -> Result<Html, ApiError> {
     let found = invocations::fetch(visit, DELAYED, Sort::Due.word(), "", DELAYED_MAX).await?;
     let rows = join_all(found.invocations.iter().map(|call| delayed_call(visit, call)).collect::<Vec<_>>()).await;
     Ok(html! {
@@ -118,7 +118,7 @@ async fn delayed(visit: &Visit) -> Result<Markup, ApiError> {
     })
 }
 
-async fn delayed_call(visit: &Visit, call: &Invocation) -> Markup {
+async fn delayed_call(visit: &Visit, call: &Invocation) -> Html {
     let input = if visit.has(Role::Read) {
         let journal = visit
             .api

@@ -1,7 +1,7 @@
 //! The page of a service. The parameter `handler` narrows its charts and calls to one handler.
 
 use abide_api::{Handler, History, Limits, Now, RetryPolicy, Series, Service};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PageContent, feeds, indexes, invocations};
 use crate::act::call;
@@ -69,7 +69,7 @@ fn row(
     history: Option<&History>,
     now: Option<&Now>,
     holds: &PageHolds<'_>,
-) -> Markup {
+) -> Html {
     let mut current = now.iter().flat_map(|now| &now.handlers);
     let backlog =
         current.find(|it| it.service == service && it.handler == handler.name).and_then(|it| it.backlog.as_ref());
@@ -92,7 +92,7 @@ fn row(
     }
 }
 
-fn settings(service: &Service) -> Markup {
+fn settings(service: &Service) -> Html {
     let limits = limits(&service.limits);
     html! {
         section class="card padded" {
@@ -126,7 +126,7 @@ fn limits(limits: &Limits) -> Vec<String> {
     parts.into_iter().flatten().collect()
 }
 
-fn policy(policy: &RetryPolicy) -> Markup {
+fn policy(policy: &RetryPolicy) -> Html {
     html! {
         @if let Some(first) = &policy.initial_interval { "First after " (first) ". " }
         @if let Some(longest) = &policy.max_interval { "At most " (longest) " apart. " }

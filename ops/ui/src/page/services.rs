@@ -1,7 +1,7 @@
 //! The list of services and deployments.
 
 use abide_api::{Deployment, Deployments, NATIVE_DEPLOYMENT, Now, ProblemRow, Service, Services};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{PageContent, subscriptions};
 use crate::act::{Subject, call};
@@ -60,7 +60,7 @@ pub(super) async fn page(visit: &Visit) -> Result<PageContent, ApiError> {
 }
 
 /// Renders the cells with a service's problems and unfinished invocations.
-fn health(service: &str, now: Option<&Now>) -> Markup {
+fn health(service: &str, now: Option<&Now>) -> Html {
     let Some(now) = now.filter(|now| now.not_ready.is_none() && now.silent.is_empty() && now.problems_omitted == 0)
     else {
         return html! { td class="hint" colspan="2" { "Unknown" } };
@@ -81,7 +81,7 @@ fn health(service: &str, now: Option<&Now>) -> Markup {
     }
 }
 
-fn deployment(deployment: &Deployment) -> Markup {
+fn deployment(deployment: &Deployment) -> Html {
     html! {
         tr {
             td class="title" {

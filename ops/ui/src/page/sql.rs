@@ -1,7 +1,7 @@
 //! The SQL page. The statement is in the URL and runs once per load, without live updates.
 
 use abide_api::QueryTable;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -68,7 +68,7 @@ pub(super) async fn page(visit: &Visit) -> PageContent {
     PageContent { is_live: false, ..PageContent::new("SQL", body) }
 }
 
-fn rows(table: &QueryTable, took: &str) -> Markup {
+fn rows(table: &QueryTable, took: &str) -> Html {
     let count = text::count(table.rows.len() as u64, "row");
     let body = html! {
         @if let Some(error) = &table.error { (widget::notice("bad", format!("The result is incomplete: {}", error.message))) }
@@ -81,7 +81,7 @@ fn rows(table: &QueryTable, took: &str) -> Markup {
     widget::card("Result", html! { span class="hint" { (count) " in " (took) } }, body)
 }
 
-fn cell(value: &Value) -> Markup {
+fn cell(value: &Value) -> Html {
     match value {
         Value::Null => html! { i class="hint" { "null" } },
         Value::String(id) if id.starts_with("inv_1") => html! { a href=(Address::invocation(id)) { code { (id) } } },
@@ -90,7 +90,7 @@ fn cell(value: &Value) -> Markup {
     }
 }
 
-fn tables(schema: &QueryTable) -> Markup {
+fn tables(schema: &QueryTable) -> Html {
     let columns: Vec<_> =
         schema.rows.iter().filter_map(|row| Some((row.first()?.as_str()?, row.get(1)?.as_str()?))).collect();
     html! {

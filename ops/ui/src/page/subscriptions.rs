@@ -1,7 +1,7 @@
 //! The card that lists the Kafka subscriptions.
 
 use abide_api::{KafkaSubscription, KafkaSubscriptions, SubscriptionStatus};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::act::{Action, Subject};
 use crate::visit::Visit;
@@ -10,7 +10,7 @@ use crate::{text, widget};
 const COLUMNS: [(&str, &str); 4] = [("Topic", ""), ("Status", ""), ("Lag", "w-s number"), ("", "w-m")];
 
 /// Renders nothing in a cluster without subscriptions.
-pub(super) async fn card(visit: &Visit) -> Markup {
+pub(super) async fn card(visit: &Visit) -> Html {
     let found = visit.api.get::<KafkaSubscriptions>("/subscriptions").await;
     if found.as_ref().is_ok_and(|all| all.subscriptions.is_empty()) {
         return html! {};
@@ -20,7 +20,7 @@ pub(super) async fn card(visit: &Visit) -> Markup {
     widget::card("Kafka subscriptions", "", table)
 }
 
-fn row(visit: &Visit, subscription: &KafkaSubscription) -> Markup {
+fn row(visit: &Visit, subscription: &KafkaSubscription) -> Html {
     let action = |order| Action::new(visit, Subject::Subscription, order).with("id", &subscription.id);
     let status = match subscription.status {
         SubscriptionStatus::Reading => widget::badge("good", "Reading"),

@@ -1,14 +1,14 @@
 //! The reason why an invocation waits, with links and local times.
 
 use abide_api::{Cause, LimitQueue, Why, WhyLink};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::value;
 use crate::address::Address;
 use crate::text;
 
 /// Renders a wait for a table cell. An error comes first, and a chain names its end.
-pub(crate) fn summary(why: &Why) -> Markup {
+pub(crate) fn summary(why: &Why) -> Html {
     let Some(first) = why.links.first() else { return html! {} };
     html! {
         @match &first.cause {
@@ -22,15 +22,15 @@ pub(crate) fn summary(why: &Why) -> Markup {
 }
 
 /// Renders the last link of a chain with several links.
-pub(crate) fn root(why: &Why) -> Markup {
+pub(crate) fn root(why: &Why) -> Html {
     html! { @if let [_, .., last] = why.links.as_slice() { small { "At the end of the chain, " (target(last)) " " (clause(last)) } } }
 }
 
-pub(crate) fn target(link: &WhyLink) -> Markup {
+pub(crate) fn target(link: &WhyLink) -> Html {
     html! { a href=(Address::invocation(&link.invocation_id)) { (text::name(&link.target)) } }
 }
 
-pub(crate) fn holders(queue: &LimitQueue) -> Markup {
+pub(crate) fn holders(queue: &LimitQueue) -> Html {
     html! {
         @if !queue.holders.is_empty() {
             ol class="chain" aria-label="Permit holders" {
@@ -46,7 +46,7 @@ pub(crate) fn holders(queue: &LimitQueue) -> Markup {
 }
 
 /// Describes one link without its subject and without the error message.
-pub(crate) fn clause(link: &WhyLink) -> Markup {
+pub(crate) fn clause(link: &WhyLink) -> Html {
     let total = |recent: u32| text::count(link.failed.as_ref().map_or(recent, |failed| failed.total).into(), "failure");
     let clause = match &link.cause {
         Cause::Start { at } => html! { "starts " (text::due(*at)) },

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use abide_api::{History, Millis, Series, Throughput, Time};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::signals;
 use crate::address::Address;
@@ -26,7 +26,7 @@ pub(crate) async fn history(visit: &Visit, service: &str) -> Result<History, Api
     visit.api.get(path.with("service", service)).await
 }
 
-pub(crate) fn range_picker(here: &Address) -> Markup {
+pub(crate) fn range_picker(here: &Address) -> Html {
     let is_custom = !here.get("until").is_empty() || !RANGES.contains(&range(here));
     html! {
         nav class="segments" aria-label="Time range" {
@@ -39,7 +39,7 @@ pub(crate) fn range_picker(here: &Address) -> Markup {
 }
 
 /// Renders the three charts of a series, and names the gaps in its data.
-pub(crate) fn charts(history: &History, series: &Series) -> Markup {
+pub(crate) fn charts(history: &History, series: &Series) -> Html {
     let Series { total, slots } = series;
     let latency = |ms: Option<f64>| ms.map_or_else(|| "–".to_owned(), text::latency);
     let axis = LatencyAxis::new(slots);
@@ -68,7 +68,7 @@ pub(crate) fn charts(history: &History, series: &Series) -> Markup {
     }
 }
 
-fn rate_chart(history: &History, series: &Series) -> Markup {
+fn rate_chart(history: &History, series: &Series) -> Html {
     let rates = rates(history, series, |slot| slot.ended);
     let top = ceiling(rates.iter().copied());
     let readings = series.slots.iter().zip(&rates);
@@ -85,7 +85,7 @@ fn rate_chart(history: &History, series: &Series) -> Markup {
 }
 
 /// Draws faults as bars. Failed attempts are a line, because an invocation that keeps failing never ends with a fault.
-fn error_chart(history: &History, series: &Series) -> Markup {
+fn error_chart(history: &History, series: &Series) -> Html {
     let total = &series.total;
     let faults = rates(history, series, |slot| slot.faults);
     let attempts = rates(history, series, |slot| slot.failed_attempts);
@@ -159,12 +159,12 @@ fn seconds(history: &History, index: u64) -> f64 {
     rest.clamp(history.slot_ms / 4, history.slot_ms).max(1) as f64 / 1e3
 }
 
-fn blank(reason: &str) -> Markup {
+fn blank(reason: &str) -> Html {
     html! { p class="chart blank" { (reason) } }
 }
 
 /// Renders the axes around `marks`. The script shows one of `readings` for the slot under the pointer.
-fn plot(history: &History, labels: [String; 3], readings: Vec<String>, marks: &Markup) -> Markup {
+fn plot(history: &History, labels: [String; 3], readings: Vec<String>, marks: &Html) -> Html {
     let width = readings.len().max(1) * SLOT;
     let end = Time(Millis(history.from.0.0 + history.slot_ms * history.all.slots.len() as u64));
     let incomplete = text::ms_between(history.from, history.complete_since) / history.slot_ms.max(1);
@@ -183,7 +183,7 @@ fn plot(history: &History, labels: [String; 3], readings: Vec<String>, marks: &M
     }
 }
 
-pub(crate) fn sparkline(series: &Series) -> Markup {
+pub(crate) fn sparkline(series: &Series) -> Html {
     let (ended, faults): (Vec<_>, Vec<_>) =
         series.slots.iter().map(|slot| (slot.ended as f64, slot.faults as f64)).unzip();
     let top = ended.iter().copied().fold(1.0, f64::max);

@@ -1,7 +1,7 @@
 //! The holds on the page of a service or an object.
 
 use abide_api::{Hold, HoldKind, Holds};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::act::hold;
 use crate::api::ApiError;
@@ -28,7 +28,7 @@ impl<'a> PageHolds<'a> {
     }
 
     /// Renders the button that pauses or resumes one handler, or everything on the page.
-    pub(crate) fn switch(&self, handler: Option<&str>) -> Markup {
+    pub(crate) fn switch(&self, handler: Option<&str>) -> Html {
         let is_own_pause = |hold: &&Hold| {
             hold.cause == HoldKind::Paused
                 && hold.service == self.service
@@ -44,7 +44,7 @@ impl<'a> PageHolds<'a> {
         }
     }
 
-    pub(crate) fn card(&self) -> Markup {
+    pub(crate) fn card(&self) -> Html {
         let row = |hold: &Hold| {
             html! {
                 tr {
@@ -74,6 +74,6 @@ pub(crate) fn label(hold: &Hold) -> &'static str {
     }
 }
 
-pub(crate) fn sentence(hold: &Hold) -> Markup {
+pub(crate) fn sentence(hold: &Hold) -> Html {
     html! { (text::name(&hold.subject())) " is " (text::prose(&hold.condition())) }
 }

@@ -1,14 +1,14 @@
 //! Line icons on a grid of 16 by 16.
 
-use maud::{Markup, Render, html};
+use maud::{Output, ToHtml, html};
 
 /// The data of an SVG path.
 #[derive(Clone, Copy)]
 pub(crate) struct Icon(&'static str);
 
-impl Render for Icon {
-    fn render(&self) -> Markup {
-        html! { svg class="icon" viewBox="0 0 16 16" aria-hidden="true" { path d=(self.0) {} } }
+impl ToHtml for Icon {
+    fn append_html_to(&self, output: &mut Output) {
+        output.push(html! { svg class="icon" viewBox="0 0 16 16" aria-hidden="true" { path d=(self.0) {} } });
     }
 }
 

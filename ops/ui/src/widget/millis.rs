@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use abide_api::{Millis, Time};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The years 2010 to 2099, in Unix milliseconds.
 const LIKELY_TIMES: Range<u64> = 1_262_304_000_000..4_102_444_800_000;
@@ -11,7 +11,7 @@ const LIKELY_TIMES: Range<u64> = 1_262_304_000_000..4_102_444_800_000;
 const TIMES_MAX: usize = 1_000;
 
 /// Renders a value that is known to be a time.
-pub(crate) fn time(at: Time) -> Markup {
+pub(crate) fn time(at: Time) -> Html {
     html! { time datetime=(at) title=(at.0.0) { (utc(at)) } }
 }
 
@@ -19,7 +19,7 @@ pub(crate) fn time(at: Time) -> Markup {
 ///
 /// JSON does not tell a `Millis` from another number, so the number stays. The style sheet adds the time, so a copy of
 /// the text is still the stored value.
-pub(crate) fn annotated(json: &str) -> Markup {
+pub(crate) fn annotated(json: &str) -> Html {
     let mut shown = 0;
     let mut until = |place: &Range<usize>| &json[std::mem::replace(&mut shown, place.end)..place.start];
     let times = words(json).filter_map(|place| {
@@ -52,17 +52,17 @@ mod tests {
 
     #[test]
     fn number_in_the_likely_years_gets_its_time() {
-        assert_eq!(annotated("1777636800123").0, MAY);
-        let nested = annotated(r#"{"<ä\\": [1777636800123,1777636800123]}"#).0;
+        assert_eq!(annotated("1777636800123").into_string(), MAY);
+        let nested = annotated(r#"{"<ä\\": [1777636800123,1777636800123]}"#).into_string();
         assert_eq!(nested, format!(r"{{&quot;&lt;ä\\&quot;: [{MAY},{MAY}]}}"));
-        assert_eq!(annotated(&"1777636800123,".repeat(TIMES_MAX + 1)).0.matches(MAY).count(), TIMES_MAX);
+        assert_eq!(annotated(&"1777636800123,".repeat(TIMES_MAX + 1)).into_string().matches(MAY).count(), TIMES_MAX);
     }
 
     #[test]
     fn strings_and_other_numbers_get_no_time() {
         for json in ["", "1777636800", "-1777636800123", "1777636800123.5", "[1777636800123…", r#""\" 1777636800123 ""#]
         {
-            assert_eq!(annotated(json).0, html! { (json) }.0);
+            assert_eq!(annotated(json).into_string(), html! { (json) }.into_string());
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The four signals of a handler as table cells: rate, errors, duration and backlog.
 
 use abide_api::{Backlog, History, Series, Status, Throughput};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::chart;
 use crate::address::Address;
@@ -55,7 +55,7 @@ pub(crate) fn backlog_list(filter: &str, backlog: &Backlog) -> Address {
 }
 
 /// Renders the signals of one handler. The backlog is the current one, and the rest covers the range of `history`.
-pub(crate) fn cells(service: &str, handler: &str, history: Option<&History>, backlog: Option<&Backlog>) -> Markup {
+pub(crate) fn cells(service: &str, handler: &str, history: Option<&History>, backlog: Option<&Backlog>) -> Html {
     let filter = filter::handler(service, handler);
     let mut handlers = history.iter().flat_map(|history| &history.handlers);
     let series = handlers.find(|it| it.service == service && it.handler == handler).map(|it| &it.series);
@@ -75,7 +75,7 @@ pub(crate) fn cells(service: &str, handler: &str, history: Option<&History>, bac
     }
 }
 
-fn rate(filter: &str, history: &History, series: &Series) -> Markup {
+fn rate(filter: &str, history: &History, series: &Series) -> Html {
     let completed = Address::list(&filter::with(filter, "status", "completed"));
     html! {
         a href=(completed) { (text::decimal(AverageRate::new(history, series).per_second)) "/s" }
@@ -84,7 +84,7 @@ fn rate(filter: &str, history: &History, series: &Series) -> Markup {
 }
 
 /// Only faults are errors. Refusals and failed attempts also occur in a healthy program, so they stand below.
-fn errors(filter: &str, total: &Throughput) -> Markup {
+fn errors(filter: &str, total: &Throughput) -> Html {
     let failed = Address::list(&filter::with(filter, "status", "failed"));
     let refusals = refusals(total);
     html! {
@@ -95,7 +95,7 @@ fn errors(filter: &str, total: &Throughput) -> Markup {
     }
 }
 
-fn waits(filter: &str, backlog: &Backlog) -> Markup {
+fn waits(filter: &str, backlog: &Backlog) -> Html {
     let parts = [(backlog.key, "their key"), (backlog.slot, "a slot"), (backlog.permit, "a permit")];
     html! {
         @for (count, awaited) in parts {

@@ -1,7 +1,7 @@
 //! The card that lists the parts of a transaction.
 
 use abide_api::{PartSummary, TransactionSummary};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::value;
 use crate::address::Address;
@@ -9,7 +9,7 @@ use crate::text;
 
 const COLUMNS: [(&str, &str); 3] = [("Part", "w-xxs"), ("Target", "w-target"), ("Input", "")];
 
-pub(crate) fn card(transaction: Option<&TransactionSummary>) -> Markup {
+pub(crate) fn card(transaction: Option<&TransactionSummary>) -> Html {
     let Some(TransactionSummary { id, parts }) = transaction else { return html! {} };
     let is_whole = parts.first().is_some_and(|part| part.invocation_id == *id);
     let tools = html! { @if !is_whole { a class="button" href=(Address::invocation(id)) { "Show all parts" } } };
@@ -21,7 +21,7 @@ pub(crate) fn card(transaction: Option<&TransactionSummary>) -> Markup {
 }
 
 /// A part links to its object, because the invocation of a later part exists only briefly.
-fn row(part: &PartSummary) -> Markup {
+fn row(part: &PartSummary) -> Html {
     let object = part.target.rsplit_once('/').and_then(|(object, _)| object.split_once('/'));
     html! {
         tr {

@@ -87,6 +87,7 @@ impl Shop {
         let numbers = (0..3).collect();
         let mut copy: Vec<u32> = Vec::new();
         copy.extend(&numbers);
+        #[allow(clippy::clone_on_copy)]
         for number in &numbers {
             self.stock.insert(0, u32::clone(number));
             cx.sleep(Duration::ZERO).await?;

@@ -118,8 +118,7 @@ pub(super) fn takes_flow(signature: &Signature) -> bool {
 }
 
 fn takes_mutable_self(signature: &Signature) -> bool {
-    let receiver = signature.receiver().map(|receiver| &*receiver.ty);
-    matches!(receiver, Some(syn::Type::Reference(reference)) if reference.mutability.is_some())
+    signature.receiver().and_then(signature::borrows_mutably) == Some(true)
 }
 
 pub(super) fn check(survey: &Survey, own: &OwnMethods<'_>, caller: &Signature) -> Vec<Error> {

@@ -237,10 +237,14 @@ impl Walker {
         let owner = self.lend(&choice.expr);
         let number = self.next_number();
         for (index, arm) in choice.arms.iter().enumerate() {
+            let (pattern, guard) = match &arm.pat {
+                syn::Pat::Guard(guarded) => (&*guarded.pat, Some(&*guarded.guard)),
+                pattern => (pattern, None),
+            };
             self.in_branch(Branch { choice: number, arm: index }, |walker| {
-                walker.declare_borrowers(&arm.pat, owner.as_ref());
+                walker.declare_borrowers(pattern, owner.as_ref());
                 walker.excusing(arm.attrs.iter().any(is_unchecked), |walker| {
-                    if let Some((_, guard)) = &arm.guard {
+                    if let Some(guard) = guard {
                         walker.walk(guard, Target::CODE);
                     }
                     walker.visit_expr(&arm.body);

@@ -38,6 +38,7 @@ impl TimeSource for SigningClock {
 
 impl SigningClock {
     /// Sends a request, and retries once with the other clock if it is refused for skew.
+    #[expect(clippy::result_large_err, reason = "passes on the result of the SDK")]
     pub(super) async fn send<T, E, F>(&self, request: impl Fn() -> F) -> Result<T, SdkError<E>>
     where
         E: ProvideErrorMetadata,

@@ -57,6 +57,7 @@ impl TestListener {
     async fn connect(&self, trusted: &TlsFiles, protocol: &str) -> io::Result<TlsStream<TcpStream>> {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(&trusted.ca).unwrap()).unwrap();
+        #[allow(deprecated, reason = "rustls 0.23.48 deprecates `ring`, but its successor needs a long C build")]
         let config = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
         let mut config =
             config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots).with_no_client_auth();

@@ -1,7 +1,7 @@
 //! The side column of an invocation: its input, result and properties.
 
 use abide_api::{Column, Fact, InvocationDetails, NATIVE_DEPLOYMENT, Outcome, Role};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address::Address;
 use crate::page::invocations;
@@ -13,7 +13,7 @@ use crate::{filter, text};
 /// failures.
 const SHOWN_ELSEWHERE: [&str; 8] = ["target", "service", "handler", "key", "due", "result", "journal", "attempts"];
 
-pub(super) fn payloads(visit: &Visit, found: &InvocationDetails) -> Markup {
+pub(super) fn payloads(visit: &Visit, found: &InvocationDetails) -> Html {
     if !visit.has(Role::Read) {
         return widget::notice("", text::prose("Inputs and results need the role `read`."));
     }
@@ -29,7 +29,7 @@ pub(super) fn payloads(visit: &Visit, found: &InvocationDetails) -> Markup {
     }
 }
 
-pub(super) async fn card(visit: &Visit, found: &InvocationDetails) -> Markup {
+pub(super) async fn card(visit: &Visit, found: &InvocationDetails) -> Html {
     let caller = match &found.invoked_by_id {
         Some(id) => invocations::fetch(visit, &filter::with("", "id", id), "", "", 1)
             .await

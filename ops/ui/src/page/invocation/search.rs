@@ -1,7 +1,7 @@
 //! Finds steps in a long timeline: a filter over the whole journal, and a jump to the failure or the current step.
 
 use abide_api::{InvocationDetails, Journal, Outcome, Status};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::steps::{self, Line, Step, StepEnd};
 use crate::address::Address;
@@ -76,7 +76,7 @@ fn with_link(found: &InvocationDetails, mut step: Step) -> Line {
 }
 
 /// Renders the controls of the timeline's header.
-pub(super) fn tools(visit: &Visit, found: &InvocationDetails, lines: &[Line]) -> Markup {
+pub(super) fn tools(visit: &Visit, found: &InvocationDetails, lines: &[Line]) -> Html {
     let is_filtered = StepFilter::of(&visit.here).is_some();
     if found.journal_size <= SHORT_JOURNAL_MAX && !is_filtered {
         return html! {};
@@ -93,7 +93,7 @@ pub(super) fn tools(visit: &Visit, found: &InvocationDetails, lines: &[Line]) ->
 }
 
 /// Renders a link to the failure or the current step. The timeline always includes the end of the journal.
-fn jump(found: &InvocationDetails, lines: &[Line]) -> Markup {
+fn jump(found: &InvocationDetails, lines: &[Line]) -> Html {
     let last = |is_wanted: fn(&Step) -> bool| {
         lines.iter().rev().find_map(|line| match line {
             Line::Step(step) if is_wanted(step) => step.anchor(),

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use abide_api::{Cause, Content, InvocationDetails, Journal, JournalEntry, Millis, Signal, SpentOn, Status, Time};
 use futures_util::future::join_all;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address::Address;
 use crate::api::ApiError;
@@ -22,7 +22,7 @@ const CHILD_ENTRIES_MAX: u32 = 20;
 pub(super) enum Line {
     Step(Box<Step>),
     /// A notice about omitted entries.
-    Gap(Markup),
+    Gap(Html),
 }
 
 pub(super) struct Step {
@@ -32,10 +32,10 @@ pub(super) struct Step {
     pub(super) index: Option<u32>,
     /// The words of `label` that a filter searches.
     pub(super) title: String,
-    pub(super) label: Markup,
-    pub(super) detail: Markup,
+    pub(super) label: Html,
+    pub(super) detail: Html,
     /// The whole values, of which `detail` shows only the start.
-    pub(super) values: Markup,
+    pub(super) values: Html,
     is_bookkeeping: bool,
     /// The bookkeeping between this step and the next one.
     pub(super) folded: Vec<Step>,

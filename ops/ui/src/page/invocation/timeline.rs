@@ -1,7 +1,7 @@
 //! Draws the timeline: the breakdown of the total time, then one bar per step in the same colours.
 
 use abide_api::{InvocationDetails, SpentOn, Time};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::steps::{Line, Step, StepEnd};
 use crate::text;
@@ -44,7 +44,7 @@ fn ticks(total_ms: u64) -> impl Iterator<Item = u64> {
     (1..INTERVALS_MAX).map(move |index| index * interval).filter(move |ms| ms * 10 <= total_ms * 9)
 }
 
-pub(super) fn card(found: &InvocationDetails, lines: &[Line], tools: Markup) -> Markup {
+pub(super) fn card(found: &InvocationDetails, lines: &[Line], tools: Html) -> Html {
     if found.completed_at == Some(found.created_at) && found.journal_size <= 1 {
         let empty = widget::empty(icon::LIST, "No steps.", "The call was accepted and completed in one commit.");
         return widget::card("Timeline", "", empty);
@@ -82,7 +82,7 @@ pub(super) fn card(found: &InvocationDetails, lines: &[Line], tools: Markup) -> 
     )
 }
 
-fn breakdown(found: &InvocationDetails, lines: &[Line]) -> Markup {
+fn breakdown(found: &InvocationDetails, lines: &[Line]) -> Html {
     let whole = found.spent.iter().map(|part| part.ms).sum::<u64>();
     let bars = found.spent.iter().scan(0.0, |end, part| {
         let width = part.ms as f64 * 100.0 / whole.max(1) as f64;
@@ -111,7 +111,7 @@ fn breakdown(found: &InvocationDetails, lines: &[Line]) -> Markup {
     }
 }
 
-fn row(step: &Step, axis: &Axis) -> Markup {
+fn row(step: &Step, axis: &Axis) -> Html {
     let end = match step.end {
         StepEnd::At(end) => Some(end),
         StepEnd::Open => Some(axis.now),
@@ -138,7 +138,7 @@ fn row(step: &Step, axis: &Axis) -> Markup {
     }
 }
 
-fn label(step: &Step, colour: &str) -> Markup {
+fn label(step: &Step, colour: &str) -> Html {
     html! {
         div class={ "label " (colour) } {
             @for _ in 0..step.depth.min(INDENT_MAX) { i {} }
@@ -149,10 +149,10 @@ fn label(step: &Step, colour: &str) -> Markup {
 }
 
 /// Renders the whole values of a step and the bookkeeping after it. They appear after a click.
-fn fold(step: &Step) -> Markup {
+fn fold(step: &Step) -> Html {
     let count = step.folded.len();
     html! {
-        @if count > 0 || !step.values.0.is_empty() {
+        @if count > 0 || !widget::is_blank(&step.values) {
             details class="fold" {
                 summary title="Values, and reads and writes of state" {
                     @if count > 0 { (count) " state" } span class="unseen" { " details of " (step.title) }

@@ -2,7 +2,7 @@
 
 use abide_api::InvocationOrder::{self, Cancel, Kill, Pause, Purge, Restart, Resume};
 use abide_api::{Invocation, Matches};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::act::{Action, Subject, batch};
 use crate::visit::Visit;
@@ -11,7 +11,7 @@ use crate::{filter, text, widget};
 const ORDERS: [InvocationOrder; 6] = [Resume, Restart, Pause, Cancel, Kill, Purge];
 
 /// Renders each order that has an effect, with the number of invocations that it affects.
-pub(super) fn for_matches(visit: &Visit, filter: &str, matches: &Matches) -> Markup {
+pub(super) fn for_matches(visit: &Visit, filter: &str, matches: &Matches) -> Html {
     let button = |order| {
         let (count, filter) = scope(order, filter, matches);
         let action = batch::action(visit, order, &filter);
@@ -46,7 +46,7 @@ fn scope(order: InvocationOrder, filter: &str, matches: &Matches) -> (u64, Strin
 }
 
 /// Renders a row's checkbox. The script counts the selection by the orders that each checkbox lists.
-pub(super) fn checkbox(invocation: &Invocation) -> Markup {
+pub(super) fn checkbox(invocation: &Invocation) -> Html {
     let applies = |order: &InvocationOrder| {
         batch::statuses(*order).contains(&invocation.status)
             && match order {
@@ -68,7 +68,7 @@ pub(super) fn checkbox(invocation: &Invocation) -> Markup {
     }
 }
 
-pub(super) fn for_selection(visit: &Visit) -> Markup {
+pub(super) fn for_selection(visit: &Visit) -> Html {
     let controls = html! {
         strong { span id="picked" {} " selected" }
         @for order in ORDERS { button name="order" value=(order) { (batch::verb(order)) " " span {} } }

@@ -1,7 +1,7 @@
 //! Shortcuts above the list: other matches of a search, and errors grouped by message.
 
 use abide_api::{ErrorGroup, Matches, SearchResults};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address::Address;
 use crate::visit::Visit;
@@ -9,7 +9,7 @@ use crate::widget::{self, icon, value};
 use crate::{filter, text};
 
 /// Renders the services, objects and schedules that match the filter's free text.
-pub(super) async fn search_hits(visit: &Visit, filter: &str) -> Markup {
+pub(super) async fn search_hits(visit: &Visit, filter: &str) -> Html {
     let written = filter::get(filter, "search");
     if written.is_empty() {
         return html! {};
@@ -29,7 +29,7 @@ pub(super) async fn search_hits(visit: &Visit, filter: &str) -> Markup {
     })
 }
 
-pub(super) fn error_groups(filter: &str, matches: &Matches) -> Markup {
+pub(super) fn error_groups(filter: &str, matches: &Matches) -> Html {
     let row = |group: &ErrorGroup| {
         let mut narrowed = filter::with(&filter::with(filter, "service", &group.service), "handler", &group.handler);
         if !group.text.is_empty() {

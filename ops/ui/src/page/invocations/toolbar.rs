@@ -1,7 +1,7 @@
 //! The controls that change the filter and the order of the list.
 
 use abide_api::{Finish, Matches, Service, Sort, status_named};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::act::panel::hidden;
 use crate::address::Address;
@@ -16,7 +16,7 @@ fn filtered(here: &Address, filter: &str) -> Address {
     here.with("after", "").with("filter", filter)
 }
 
-pub(super) fn controls(here: &Address, filter: &str, services: &[Service]) -> Markup {
+pub(super) fn controls(here: &Address, filter: &str, services: &[Service]) -> Html {
     let current: Sort = here.get("sort").parse().unwrap_or_default();
     let sorts = html! {
         @for sort in Sort::ALL { (widget::choice(&here.with("after", "").with("sort", sort), sort == current, sort_label(sort))) }
@@ -50,7 +50,7 @@ fn sort_label(sort: Sort) -> &'static str {
     }
 }
 
-fn service(here: &Address, filter: &str, services: &[Service]) -> Markup {
+fn service(here: &Address, filter: &str, services: &[Service]) -> Html {
     const ANY: &str = "Any service";
     let current = filter::get(filter, "service");
     let rest = filter::without(filter, &["handler"]);
@@ -61,7 +61,7 @@ fn service(here: &Address, filter: &str, services: &[Service]) -> Markup {
     widget::dropdown(if current.is_empty() { ANY } else { current }, items)
 }
 
-fn period(here: &Address, filter: &str) -> Markup {
+fn period(here: &Address, filter: &str) -> Html {
     let any_time = filter::without(filter, &["newer", "older", "since", "until"]);
     let is_preset = filter::without(filter, &["newer"]) == any_time;
     let current = PERIODS.iter().find(|(newer, _)| is_preset && *newer == filter::get(filter, "newer"));
@@ -79,7 +79,7 @@ fn period(here: &Address, filter: &str) -> Markup {
 }
 
 /// Renders one tab per status. `counts` are the matches of the filter without its status.
-pub(super) fn status_tabs(here: &Address, filter: &str, counts: Option<&Matches>) -> Markup {
+pub(super) fn status_tabs(here: &Address, filter: &str, counts: Option<&Matches>) -> Html {
     let any_status = filter::without(filter, &["status", "result"]);
     let tab = |label: &str, status: &str, is_current: bool, count: Option<u64>| {
         let tone = match (status, count) {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use abide_api::{HandlerNow, History, Now, Series, Status};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address::Address;
 use crate::page::PER_PAGE;
@@ -38,7 +38,7 @@ impl HandlerRow<'_> {
     }
 }
 
-pub(super) fn card(visit: &Visit, now: Option<&Now>, history: &History) -> Markup {
+pub(super) fn card(visit: &Visit, now: Option<&Now>, history: &History) -> Html {
     let mut rows: BTreeMap<(&str, &str), HandlerRow<'_>> = BTreeMap::new();
     for handler in now.iter().flat_map(|now| &now.handlers) {
         rows.entry((&handler.service, &handler.handler)).or_default().now = Some(handler);
@@ -74,7 +74,7 @@ pub(super) fn card(visit: &Visit, now: Option<&Now>, history: &History) -> Marku
     html! { @if total > 0 { (widget::card("Handlers", "", body)) } }
 }
 
-fn unfinished(filter: &str, row: &HandlerRow<'_>) -> Markup {
+fn unfinished(filter: &str, row: &HandlerRow<'_>) -> Html {
     html! {
         @for group in &UNFINISHED {
             @let count = row.count(group.statuses);

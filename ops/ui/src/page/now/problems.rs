@@ -1,7 +1,7 @@
 //! The table of problems. All buttons of a row act on the same invocations.
 
 use abide_api::{Cause, InvocationOrder, Now, ProblemKind, ProblemRow, Severity, Why, WhyLink};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::act::{batch, hold, invocation};
 use crate::address::Address;
@@ -15,7 +15,7 @@ const COLUMNS: [(&str, &str); 6] =
 /// The manual has no address to link to, so the page names a path. Each row's status has its own page as a tooltip.
 const MANUAL_PAGE: &str = "ops/manual/src/operate/troubleshooting.md";
 
-pub(super) fn card(visit: &Visit, now: &Now) -> Markup {
+pub(super) fn card(visit: &Visit, now: &Now) -> Html {
     if now.problems.is_empty() {
         return html! { p class="all-clear" { (icon::CHECK) "No problems right now." } };
     }
@@ -41,7 +41,7 @@ fn is_stalled_limit(problem: &ProblemRow) -> bool {
     problem.kind == ProblemKind::Deadlock && problem.why.is_none()
 }
 
-fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
+fn row(visit: &Visit, problem: &ProblemRow) -> Html {
     let kind = match problem.kind {
         ProblemKind::Cluster => "Cluster",
         ProblemKind::Hold => problem.hold.as_deref().map_or("Held", widget::holds::label),
@@ -88,7 +88,7 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Markup {
 }
 
 /// A single blocked key leads to its object, because the cause already links to the holder.
-fn name(problem: &ProblemRow) -> Markup {
+fn name(problem: &ProblemRow) -> Html {
     // A limit has no page.
     if is_stalled_limit(problem) {
         return html! { "Limit " (problem.name) };
@@ -102,7 +102,7 @@ fn name(problem: &ProblemRow) -> Markup {
     widget::row_link(&destination(problem), &problem.name)
 }
 
-fn explanation(problem: &ProblemRow) -> Markup {
+fn explanation(problem: &ProblemRow) -> Html {
     match (&problem.why, example(problem)) {
         (Some(why), Some(holder)) if problem.kind == ProblemKind::Held => html! {
             (cause::target(holder)) " " (cause::clause(holder)) (cause::root(why))
@@ -167,7 +167,7 @@ fn rejecting_handler(problem: &ProblemRow) -> Address {
     }
 }
 
-fn actions(visit: &Visit, problem: &ProblemRow) -> Markup {
+fn actions(visit: &Visit, problem: &ProblemRow) -> Html {
     use InvocationOrder::{Cancel, Kill, Resume};
     use ProblemKind::{Deadlock, Failing, Held, Paused};
     // The holder of a blocked key is not at fault if a hold stops it.

@@ -1,7 +1,7 @@
 //! The entries of an object's maps and logs, one collection and one page at a time.
 
 use abide_api::{CollectionKind, CollectionPage, State};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::act::panel::hidden;
 use crate::address::Address;
@@ -16,7 +16,7 @@ pub(super) fn address(state: &State, field: &str) -> Address {
 }
 
 /// Renders nothing for an object without collections.
-pub(super) async fn card(visit: &Visit, state: &State) -> Markup {
+pub(super) async fn card(visit: &Visit, state: &State) -> Html {
     let here = &visit.here;
     let chosen = state.collections.get_key_value(here.get("collection"));
     let Some((field, collection)) = chosen.or(state.collections.first_key_value()) else { return html! {} };

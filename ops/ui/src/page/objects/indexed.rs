@@ -5,7 +5,7 @@
 
 use abide_api::input::quote;
 use abide_api::{IndexColumn, IndexMatches, IndexSummary, IndexTotal, PreviewBody};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{ObjectListing, preview};
 use crate::act::panel::hidden;
@@ -23,7 +23,7 @@ struct IndexFilter<'a> {
     fixed: usize,
 }
 
-pub(super) async fn listing(visit: &Visit, index: &IndexSummary, picker: Markup) -> ObjectListing {
+pub(super) async fn listing(visit: &Visit, index: &IndexSummary, picker: Html) -> ObjectListing {
     let mut filter = IndexFilter { here: &visit.here, index, fixed: 0 };
     filter.fixed = (0..index.fields.len()).map_while(|position| filter.input("eq", position)).count();
     ObjectListing { form: filter.form(picker), rows: filter.rows(visit).await, command: filter.command() }
@@ -58,7 +58,7 @@ impl IndexFilter<'_> {
         words.join(" ")
     }
 
-    fn form(&self, picker: Markup) -> Markup {
+    fn form(&self, picker: Html) -> Html {
         html! {
             form class="toolbar conditions" action="/ui/objects" {
                 (hidden("service", &self.index.service))
@@ -84,7 +84,7 @@ impl IndexFilter<'_> {
         }
     }
 
-    fn control(&self, name: &str, position: usize, field: &IndexColumn) -> Markup {
+    fn control(&self, name: &str, position: usize, field: &IndexColumn) -> Html {
         let given = self.input(name, position).unwrap_or_default();
         // A shared URL may have a value that the menu lacks, such as null.
         let is_listed = given.is_empty() || field.variants.iter().any(|variant| variant == given);
@@ -102,7 +102,7 @@ impl IndexFilter<'_> {
         }
     }
 
-    async fn rows(&self, visit: &Visit) -> Result<Markup, ApiError> {
+    async fn rows(&self, visit: &Visit) -> Result<Html, ApiError> {
         let IndexSummary { service, name, fields, .. } = self.index;
         if let Some(later) = (self.fixed..fields.len()).find(|position| self.input("eq", *position).is_some()) {
             let message =

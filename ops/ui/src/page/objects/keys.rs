@@ -1,7 +1,7 @@
 //! The list of objects in the order of their keys.
 
 use abide_api::{Keys, PreviewBody};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{ObjectListing, erase, label, preview};
 use crate::act::panel::hidden;
@@ -15,7 +15,7 @@ use crate::widget::{self, icon};
 /// Keys without previews fill several columns.
 const BARE_KEYS_PER_PAGE: usize = 120;
 
-pub(super) async fn listing(visit: &Visit, service: &str, picker: Markup) -> ObjectListing {
+pub(super) async fn listing(visit: &Visit, service: &str, picker: Html) -> ObjectListing {
     let prefix = visit.here.get("prefix");
     let form = html! {
         form class="toolbar" action="/ui/objects" {
@@ -32,7 +32,7 @@ pub(super) async fn listing(visit: &Visit, service: &str, picker: Markup) -> Obj
     ObjectListing { form, rows: rows(visit, service, prefix).await, command }
 }
 
-async fn rows(visit: &Visit, service: &str, prefix: &str) -> Result<Markup, ApiError> {
+async fn rows(visit: &Visit, service: &str, prefix: &str) -> Result<Html, ApiError> {
     let here = &visit.here;
     let limit = if preview::is_allowed(visit) { PER_PAGE } else { BARE_KEYS_PER_PAGE };
     let path =

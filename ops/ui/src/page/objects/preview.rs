@@ -2,7 +2,7 @@
 
 use abide_api::{PreviewBody, StatePreview, StatePreviews};
 use axum::http::Method;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::address::Address;
 use crate::api::{self, ApiError};
@@ -18,7 +18,7 @@ pub(super) async fn fetch(visit: &Visit, service: &str, body: &PreviewBody) -> R
     Ok(api::parse::<StatePreviews>(&found)?.previews)
 }
 
-pub(super) fn cell(preview: &StatePreview) -> Markup {
+pub(super) fn cell(preview: &StatePreview) -> Html {
     html! {
         td class="wide preview" {
             @for (name, value) in &preview.fields { span { span class="hint" { (name) } " " code { (millis::annotated(value)) } } " " }
