@@ -43,6 +43,18 @@ shared_libraries() {
     ldd "$out/abide" 2>/dev/null | grep -o '/[^ ]*' || true
 }
 
+# Copies the loader to its own path below $1, and the libraries beside libc. An image has no cache that names other folders.
+install_libraries() {
+    local library libc
+    libc=$(shared_libraries | sed -n '/\/libc\.so/p')
+    for library in $(shared_libraries); do
+        case ${library##*/} in
+            ld-*) install -D "$library" "$1$library" ;;
+            *) install -D -t "$1${libc%/*}" "$library" ;;
+        esac
+    done
+}
+
 install_program() {
     install -D "$out/abide" "$1/usr/bin/abide"
     install -D -m 644 -t "$1/usr/share/doc/abide" "${licences[@]}"
@@ -67,7 +79,7 @@ build_image() {
     local context=$stage/image
     install_program "$context/files"
     install -D -m 644 "${SSL_CERT_FILE:-/etc/ssl/certs/ca-certificates.crt}" "$context/files/etc/ssl/certs/ca-certificates.crt"
-    shared_libraries | xargs -r cp --dereference --parents -t "$context/files"
+    install_libraries "$context/files"
     mkdir -p "$context"/writable/{data,tmp}
     local arguments=(--file "$here/Dockerfile" --build-arg "VERSION=$version" --tag "abide:$version" "$context")
     rm -f "$out/abide-image.tar"
