@@ -46,5 +46,5 @@ async fn page_with_generated_types_passes_tsc() {
     }
     let settings = json!({ "extends": root.join("ops/ci/tsconfig.json"), "compilerOptions": { "types": [] } });
     fs::write(page.join("tsconfig.json"), settings.to_string()).unwrap();
-    run(Command::new(tools.join("tsc")).current_dir(&page));
+    run(Command::new(root.join("target/lint/node_modules/.bin/tsc")).current_dir(&page));
 }
