@@ -41,6 +41,10 @@ find_libraries() {
     mapfile -t libraries < <(sed -n 's/^ *Running `\(.* --crate-name previous .*\)`$/\1/p' "$work/cargo.log" |
         xargs printf '%s\n' | sed -nE '/^(--extern|-L)$/{N;p}')
     [ "${#libraries[@]}" -gt 0 ] || fail "$work/cargo.log lacks the compiler's command for the target \`previous\`"
+    # The programs reach these libraries through the samples too, and rustc then searches for them.
+    for flag in "${libraries[@]}"; do
+        [[ $flag != *=*.rlib && $flag != *=*.so ]] || libraries+=(-L "dependency=$(dirname "${flag#*=}")")
+    done
 }
 
 # Compiles the file $2 of the package in the folder $1 to the file $3. The other arguments are flags.
