@@ -1,7 +1,7 @@
 //! The causes of failed attempts.
 
 use abide_model::command::{Next, Target};
-use abide_model::concealment::{LAST_ATTEMPT_PREFIX, PANIC_PREFIX};
+use abide_model::concealment::{LAST_ATTEMPT_PREFIX, PANIC_PREFIX, unmarked};
 use abide_model::error::{HANDLER_PANIC, NO_CODE, STATE_MISMATCH};
 use abide_model::limits;
 use abide_model::protocol::{Failure, Metadata, PLACE_METADATA};
@@ -36,7 +36,7 @@ impl AttemptFault {
 
     /// Marks the error with which a deployment has used up its attempts. Like a panic, it was not meant for callers.
     pub(crate) fn of_last_attempt(mut self) -> Self {
-        self.failure.message = truncated(format!("{LAST_ATTEMPT_PREFIX}{}", self.failure.message));
+        self.failure.message = truncated(format!("{LAST_ATTEMPT_PREFIX}{}", unmarked(&self.failure.message)));
         self
     }
 

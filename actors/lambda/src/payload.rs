@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Read as _;
 
+use abide_model::concealment::REPORTED_PREFIX;
 use abide_remote::function::{BODY_BYTES_MAX, FunctionRequest, InvokeError};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -100,7 +101,7 @@ fn function_error(result: &FunctionResult) -> InvokeError {
     match parts[..] {
         [] => malformed("it has no status"),
         ["Function.ResponseSizeTooLarge", ..] => InvokeError::ResponseTooLarge,
-        _ => InvokeError::Failed(format!("the function failed: {}", first_line(&parts.join(": ")))),
+        _ => InvokeError::Failed(format!("{REPORTED_PREFIX}{}", first_line(&parts.join(": ")))),
     }
 }
 
@@ -142,7 +143,10 @@ mod tests {
     fn result_without_a_status_is_an_error() {
         assert_eq!(decoded(&json!({ "statusCode": 500, "body": "plain" })).unwrap(), "plain");
         let crash = json!({ "errorType": "Runtime.ExitError", "errorMessage": "exit status 1" });
-        assert_eq!(decoded(&crash).unwrap_err().to_string(), "the function failed: Runtime.ExitError: exit status 1");
+        assert_eq!(
+            decoded(&crash).unwrap_err().to_string(),
+            "the deployment reported: Runtime.ExitError: exit status 1"
+        );
         for other in [json!(null), json!({}), json!("hello"), json!({ "statusCode": 7 })] {
             assert!(decoded(&other).unwrap_err().to_string().contains("not a response"), "{other}");
         }

@@ -14,6 +14,8 @@ use crate::protocol::{Failure, VALUES_METADATA};
 pub const PANIC_PREFIX: &str = "handler panicked: ";
 /// Precedes the error of a deployment that has used up its attempts.
 pub const LAST_ATTEMPT_PREFIX: &str = "the last attempt failed: ";
+/// Precedes the error that a deployment's code has raised in an attempt.
+pub const REPORTED_PREFIX: &str = "the deployment reported: ";
 /// These two enclose the name of a step, and precede its error.
 const STEP_OPENING: &str = "step `";
 const STEP_CLOSING: &str = "`: ";
@@ -26,12 +28,18 @@ pub fn step_message(name: &str, error: &str) -> String {
     format!("{STEP_OPENING}{name}{STEP_CLOSING}{error}")
 }
 
+/// Returns the error that a deployment has reported, or all of any other `message`.
+#[must_use]
+pub fn unmarked(message: &str) -> &str {
+    message.strip_prefix(REPORTED_PREFIX).unwrap_or(message)
+}
+
 /// Returns `text` with a notice in place of its first cause and of all that follows.
 #[must_use]
 pub fn conceal(text: &str) -> Cow<'_, str> {
     let end_of = |from: usize, prefix: &str| text[from..].find(prefix).map(|start| from + start + prefix.len());
     let step = end_of(0, STEP_OPENING).and_then(|name| end_of(name, STEP_CLOSING));
-    let starts = [end_of(0, PANIC_PREFIX), end_of(0, LAST_ATTEMPT_PREFIX), step];
+    let starts = [end_of(0, PANIC_PREFIX), end_of(0, LAST_ATTEMPT_PREFIX), end_of(0, REPORTED_PREFIX), step];
     let Some(start) = starts.into_iter().flatten().min() else { return Cow::Borrowed(text) };
 
     let (kept, cause) = text.split_at(start);
@@ -117,6 +125,7 @@ mod tests {
             ("handler panicked: secret, step `a`: x", "handler panicked: "),
             ("handler panicked: AB0502: secret", "handler panicked: AB0502: "),
             ("the last attempt failed: secret", "the last attempt failed: "),
+            ("the deployment reported: secret", "the deployment reported: "),
         ] {
             let concealed = conceal(text);
             assert_eq!(concealed, format!("{kept}{NOTICE}"));

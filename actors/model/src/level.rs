@@ -54,6 +54,9 @@ pub const RECORDED_REPEATS: u8 = LEVEL_17;
 /// An operator's request whose result is awaited has [`crate::command::Invoke::awaited_ms`]. A dead
 /// letter records whether its result was awaited.
 pub const AWAITED_SENDS: u8 = LEVEL_17;
+/// An ended invocation ignores the [mark](crate::concealment::REPORTED_PREFIX) of a deployment's error when it compares
+/// that error with its outcome.
+pub const MARKED_ERRORS: u8 = LEVEL_17;
 
 /// A cancelled flow first learns the outcomes of its awaited calls, and of the steps of a lost attempt. The previous
 /// release would replay such a journal on another path.

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use abide_model::command::Next;
+use abide_model::concealment::REPORTED_PREFIX;
 use abide_model::handover::{DrainMode, OpenSteps};
 use abide_model::protocol::{
     Code, Failure, Metadata, Notification, NotificationId, NotificationResult, PLACE_METADATA, PlainCommand,
@@ -444,7 +445,7 @@ pub(crate) fn error(message: &RawMessage) -> RemoteFailure {
         Ok(error) => error,
         Err(error) => return violation(error),
     };
-    let mut failure = Failure::new(error.code, error.message);
+    let mut failure = Failure::new(error.code, format!("{REPORTED_PREFIX}{}", error.message));
     let mut add = |key: &str, value| failure.metadata.push(Metadata { key: key.to_owned(), value });
     if let Some(index) = error.related_command_index {
         let code = error.related_command_type.and_then(|code| u16::try_from(code).ok()).map(Code);
@@ -735,7 +736,7 @@ mod tests {
             let Progress::Failed { failure, next, .. } = polled(vec![message(Code::ERROR, &error)]) else {
                 panic!("it failed")
             };
-            assert_eq!((failure.message.as_str(), next), ("no money", Some(expected)));
+            assert_eq!((failure.message.as_str(), next), ("the deployment reported: no money", Some(expected)));
             let metadata: Vec<_> = failure.metadata.iter().map(|it| (it.key.as_str(), it.value.as_str())).collect();
             assert_eq!(metadata, [(PLACE_METADATA, "command 2, Run `charge`"), (STACK_METADATA, "at pay")]);
         }

@@ -163,6 +163,26 @@ async fn failures_are_counted_until_there_is_progress() {
     process.stop();
 }
 
+#[tokio::test]
+async fn error_of_a_paused_deployment_reaches_only_operators() {
+    let policy = json!({ "retryPolicyMaxAttempts": 1, "retryPolicyOnMaxAttempts": "PAUSE" });
+    let (process, mut played) = play(6, object(policy)).await;
+    let sent = process.ingress.post("/Cart/k/add/send").expect().await.invocation();
+    played.attempt().await.fail(500, "wrong PASSWORD", &[(3, Text("Error: wrong PASSWORD at pay"))]);
+    becomes(&process, &sent, "paused").await;
+
+    for role in ["view", "read", "operate"] {
+        let token = process.admin.json("/tokens", json!({ "name": role, "role": role })).expect().await.field("token");
+        let bearer = format!("Bearer {}", token.as_str().unwrap());
+        for path in [format!("/invocations/{sent}"), "/invocations".into(), format!("/ui/invocations/{sent}")] {
+            let shown = process.admin.get(&path).header("authorization", &bearer).expect().await.text();
+            assert!(shown.contains("the deployment reported"), "{role}, {path}: {shown}");
+            assert_eq!(shown.contains("PASSWORD"), role == "operate", "{role}, {path}: {shown}");
+        }
+    }
+    process.stop();
+}
+
 /// A requested retry delay replaces the backoff but not the attempt limit. Callers get the status, and only operators
 /// see the cause.
 #[tokio::test]

@@ -3,6 +3,8 @@
 //! The history of failures ends with the invocation, and the outcome of a timeout or a cancellation names no cause.
 
 use abide_model::command::{Outcome, OutcomeKind};
+use abide_model::concealment::unmarked;
+use abide_model::level;
 use abide_model::limits::LAST_FAILURE_BYTES_MAX;
 use abide_model::protocol::Failure;
 use abide_model::table::InvocationRow;
@@ -18,11 +20,11 @@ const STEP_FAILURE_CODE: u32 = 500;
 #[inline]
 pub(super) fn of(txn: &Txn<'_>, row: &InvocationRow, outcome: &Outcome) -> Option<Box<Failure>> {
     let has_failed = row.retries.is_some() || row.last_failure.is_some();
-    if has_failed && txn.has_level(history::LAST_FAILURES) { hidden_by(outcome, row) } else { None }
+    if has_failed && txn.has_level(history::LAST_FAILURES) { hidden_by(txn, outcome, row) } else { None }
 }
 
 #[cold]
-fn hidden_by(outcome: &Outcome, row: &InvocationRow) -> Option<Box<Failure>> {
+fn hidden_by(txn: &Txn<'_>, outcome: &Outcome, row: &InvocationRow) -> Option<Box<Failure>> {
     // A step leaves this list with its result.
     let failed_steps = row.retries.iter().flat_map(|retries| &retries.steps);
     let open_step = failed_steps.rev().find(|step| !step.message.is_empty());
@@ -34,7 +36,8 @@ fn hidden_by(outcome: &Outcome, row: &InvocationRow) -> Option<Box<Failure>> {
         (Some(step), _) => (STEP_FAILURE_CODE, &step.message),
         _ => return None,
     };
-    if matches!(&outcome.kind, Some(OutcomeKind::Failure(failure)) if failure.message.contains(message)) {
+    let cause = if txn.has_level(level::MARKED_ERRORS) { unmarked(message) } else { message };
+    if matches!(&outcome.kind, Some(OutcomeKind::Failure(failure)) if failure.message.contains(cause)) {
         return None;
     }
     let end = message.floor_char_boundary(LAST_FAILURE_BYTES_MAX);

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 
 use abide_api::input::quote;
 use abide_model::concealment::{conceal, conceal_in_metadata};
+use abide_model::protocol::STACK_METADATA;
 use serde_json::{Map, Value};
 
 const PAYLOADS: &[&str] = &["value", "input", "headers"];
@@ -30,6 +31,8 @@ fn conceal_fields(fields: &mut Map<String, Value>) {
     for (name, value) in fields {
         match (name.as_str(), value) {
             ("metadata", Value::Object(metadata)) => {
+                // A deployment's stack trace repeats its error.
+                metadata.remove(STACK_METADATA);
                 for value in metadata.values_mut() {
                     if let Value::String(text) = value {
                         *text = conceal_in_metadata(text);

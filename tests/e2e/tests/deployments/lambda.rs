@@ -137,7 +137,7 @@ async fn limits_of_lambda_cause_no_needless_invocation() {
     let paused = failed(&process, "/Edge/request/echo", (noise + &other).into(), "of which entry 0 has").await;
     assert_eq!((&paused["status"], take_count()), (&"paused".into(), 0));
 
-    failed(&process, "/Edge/crash/crash", Value::Null, "the function failed: Runtime.ExitError").await;
+    failed(&process, "/Edge/crash/crash", Value::Null, "the deployment reported: Runtime.ExitError").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -74,6 +74,13 @@ fn error_that_became_the_outcome_is_stored_once() {
 }
 
 #[test]
+fn marked_error_that_became_the_outcome_is_stored_once() {
+    let mut world = sent(plain_flow());
+    world.append(id(1), vec![step_failed("the deployment reported: timed out"), timed_out(), end()]);
+    assert_eq!(last_failure(&world), None);
+}
+
+#[test]
 fn entry_of_an_earlier_level_keeps_no_error() {
     let mut world = sent(plain_flow());
     world.machine.set_version(LEVEL_15);
