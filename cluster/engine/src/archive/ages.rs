@@ -98,10 +98,10 @@ impl LogCoverage {
         // Uploaded entries count only once a cut precedes them.
         let whole_cut_at = reports.iter().filter_map(|report| report.whole_cut_at).max();
         let whole_cut_at = whole_cut_at.filter(|time| clock::has_passed(Millis(*time)));
-        let current_at = match ranges.last() {
-            Some(range) if range.is_open => Some(range.until),
-            closed => closed.map(|range| range.until).max(whole_cut_at),
-        };
+        // An end in the future shows a step back that the store does not know yet, and says nothing about the lag.
+        let end = ranges.last().map(|range| range.until).filter(|time| clock::has_passed(Millis(*time)));
+        let is_open = ranges.last().is_some_and(|range| range.is_open);
+        let current_at = if is_open { end } else { end.max(whole_cut_at) };
         // The newest cut may be dated by a clock that is ahead of the leaders'.
         for range in &mut ranges {
             range.until = range.until.max(range.from);

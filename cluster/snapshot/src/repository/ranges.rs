@@ -155,9 +155,12 @@ impl WholeCut {
         // around the last one may have been uploaded after the step, with wrong dates.
         let numbers = self.number..=*self.numbers_between(gaps).end();
         let dates = cuts.iter().filter(|other| numbers.contains(&other.number)).map(|other| other.created_at.0);
-        let before_step = Millis(dates.max().unwrap_or_default().saturating_sub(LOG_SKEW_MS));
+        let last_date = dates.max().unwrap_or_default();
+        // A cut beyond the step's end has its date from another clock, which the log may not have reached.
+        let before_step = |gap: &LogGap| Millis(last_date.min(gap.until.0).saturating_sub(LOG_SKEW_MS));
 
-        let end_at = |gap: &LogGap| if !gap.is_clock_step || gap.begins_after(self) { gap.from } else { before_step };
+        let end_at =
+            |gap: &LogGap| if !gap.is_clock_step || gap.begins_after(self) { gap.from } else { before_step(gap) };
         gaps.iter().filter(|gap| !gap.precedes(self)).map(end_at).min()
     }
 
@@ -208,6 +211,17 @@ mod tests {
         assert!(cut.has_whole_log(&[start, LogGap::lost(Millis(20), Millis(50))]));
         assert!(!cut.has_whole_log(&[start, LogGap::lost(Millis(20), Millis(51))]));
         assert!(!cut.has_whole_log(&[]));
+    }
+
+    #[test]
+    fn cut_from_a_clock_that_is_ahead_does_not_extend_a_range() {
+        let cut = |number, seconds: u64| {
+            let time = Millis(seconds * 1_000);
+            WholeCut { number, created_at: time, ended_at: time, ..WholeCut::default() }
+        };
+        let (first, ahead) = (cut(1, 1_000), cut(2, 5_000));
+        let step = LogGap::clock_step(Millis(700_000), Millis(1_100_000)).after_cut(2);
+        assert_eq!(first.range_end(&[&first, &ahead], &[step]), Some(Millis(1_100_000 - LOG_SKEW_MS)));
     }
 
     #[test]
