@@ -171,8 +171,16 @@ async fn error_of_a_paused_deployment_reaches_only_operators() {
     played.attempt().await.fail(500, "wrong PASSWORD", &[(3, Text("Error: wrong PASSWORD at pay"))]);
     becomes(&process, &sent, "paused").await;
 
+    let Node { process, _program: mut program } = process;
+    process.stop();
+    program.set_env("ABIDE_AUTH__REQUIRED", "true");
+    let process = program.start();
+    let token_file = program.data().join("admin-token");
+    let first = wait::until("the first token exists", || async { std::fs::read_to_string(&token_file) }).await;
+
     for role in ["view", "read", "operate"] {
-        let token = process.admin.json("/tokens", json!({ "name": role, "role": role })).expect().await.field("token");
+        let create = process.admin.json("/tokens", json!({ "name": role, "role": role }));
+        let token = create.header("authorization", format!("Bearer {}", first.trim())).expect().await.field("token");
         let bearer = format!("Bearer {}", token.as_str().unwrap());
         for path in [format!("/invocations/{sent}"), "/invocations".into(), format!("/ui/invocations/{sent}")] {
             let shown = process.admin.get(&path).header("authorization", &bearer).expect().await.text();
