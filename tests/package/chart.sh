@@ -97,7 +97,15 @@ upgraded() { helm template abide "$copy" --set image.repository=abide --set-json
 lacks "$tokens" upgraded '{}'
 has "$tokens" upgraded '{}' --set auth.required=true
 has "$tokens" upgraded '{"ABIDE_AUTH__REQUIRED": "true"}'
-has 'ABIDE_PEER__TLS: "allow"' upgraded '{}'
+has '{ name: ABIDE_PEER__TLS, value: allow }' upgraded '{}'
 has 'ABIDE_PEER__TLS: "allow"' upgraded '{"ABIDE_PEER__TLS": "allow"}'
 has 'ABIDE_PEER__TLS: "require"' upgraded '{"ABIDE_PEER__TLS": "require"}'
 has 'tls.key: installed' upgraded '{}' --set 'global.Secret.data.tls\.key=installed'
+
+# An old pod that restarts during the upgrade reads the new ConfigMap, but mounts no certificates.
+lacks ABIDE_PEER__TLS upgraded '{}' --show-only templates/settings.yaml
+lacks ABIDE_PEER__TLS plain --show-only templates/settings.yaml --set peerTlsSecret=certs,settings.peer.tls=allow
+has '{ name: ABIDE_PEER__TLS, value: allow }' plain --set peerTlsSecret=certs,settings.peer.tls=allow
+lacks 'name: ABIDE_PEER__TLS' upgraded '{}' --set settings.peer.tls=require
+lacks 'name: ABIDE_PEER__TLS' plain
+lacks 'value: allow' upgraded '{}' --set 'env[0].name=ABIDE_PEER__TLS,env[0].value=require'

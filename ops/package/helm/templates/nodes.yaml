@@ -1,6 +1,7 @@
 {{- /* An upgrade with --reuse-values lacks newer values. */}}
 {{- $stopWait := hasKey .Values "stopWaitSeconds" | ternary .Values.stopWaitSeconds 20 | int }}
 {{- $zoneFromMachine := include "abide.zoneFromMachine" . }}
+{{- $variables := print (include (print .Template.BasePath "/settings.yaml") .) (toJson .Values.env) }}
 {{- $scheme := include "abide.scheme" . -}}
 {{- $sizesFromRequest := include "abide.sizesFromRequest" . -}}
 apiVersion: apps/v1
@@ -84,6 +85,13 @@ spec:
                 fieldRef: { fieldPath: metadata.name }
             - name: ABIDE_PEER__ADVERTISE
               value: $(POD_NAME).{{ include "abide.peers" . }}:5122
+            {{- if not (contains "ABIDE_PEER__TLS" $variables) }}
+            - { name: ABIDE_PEER__TLS, value: allow }
+            {{- if not (contains "ABIDE_PEER__ALLOW_PLAIN_REMOTE" (toJson .Values.env)) }}
+            # The ConfigMap loses this variable with `require`, while this pod may still restart.
+            - { name: ABIDE_PEER__ALLOW_PLAIN_REMOTE, value: "true" }
+            {{- end }}
+            {{- end }}
             {{- if $zoneFromMachine }}
             # Kubernetes copies this label from the pod's machine since 1.35. Without it, the zone is empty.
             - name: ABIDE_CLUSTER__ZONE

@@ -48,6 +48,12 @@
 {{- include "abide.flatten" (dict "env" $env "prefix" "" "settings" .Values.settings) }}
 {{- if ne $env.PEER__TLS "require" }}
 {{- $env = merge $env (dict "PEER__ALLOW_PLAIN_REMOTE" true) }}
+{{- end }}
+{{- /* An old pod that restarts reads this ConfigMap, and may mount no certificates. The pod template then sets `allow`. */}}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace $name }}
+{{- $hasCertificates := and $installed (has (get $installed.data "ABIDE_PEER__TLS") (list "allow" "require")) }}
+{{- if and (eq $env.PEER__TLS "allow") (not $hasCertificates) }}
+{{- $env = unset $env "PEER__TLS" }}
 {{- end -}}
 apiVersion: v1
 kind: ConfigMap
