@@ -1,5 +1,6 @@
 //! The type-erased code of a service, as the host runs it.
 
+use std::any::Any;
 use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
@@ -23,7 +24,7 @@ use crate::turn::{Read, Turn};
 pub type FlowFuture = Pin<Box<dyn Future<Output = (Box<dyn Instance>, HandlerResult)>>>;
 
 /// A type-erased service. All threads share it, but not its instances.
-pub trait Executable: Send + Sync + 'static {
+pub trait Executable: Any + Send + Sync {
     /// Returns the description of the service and its handlers.
     fn descriptor(&self) -> &ServiceDescriptor;
 

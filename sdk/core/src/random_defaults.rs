@@ -42,9 +42,19 @@ impl<'a> TwoDecodings<'a> {
 
     /// Returns the paths of the random defaults, such as `.lines[].id`.
     pub(crate) fn random_paths(&self) -> BTreeSet<String> {
-        let mut search = DefaultSearch::default();
-        search.visit(Some(self.stored), &self.first, &self.second, "");
-        search.paths
+        let differences = |other: &str| {
+            let mut search = DefaultSearch::default();
+            search.visit(Some(self.stored), &self.first, other, "");
+            search.paths
+        };
+        let paths = differences(&self.second);
+        if paths.is_empty() {
+            return paths;
+        }
+
+        // A member that differs even after it was stored has a nonce in its encoding.
+        let reloaded = try_recode(&self.first, self.recode).unwrap_or_else(|| self.first.clone());
+        &paths - &differences(&reloaded)
     }
 
     /// Returns the patch with which the text always decodes as the first value, or `None` if it needs none.

@@ -9,21 +9,26 @@
 //! | read everything that the recorded forms write | admitted, after the meta group has recorded them |
 //! | conflict with a recorded form | refused if the conflict affects a stored object |
 //!
-//! Only the last case reads objects. Types alone cannot show whether a migration has finished, or whether any object
-//! has a variant that the build deletes.
+//! Only the last case searches the objects. Types alone cannot show whether a migration has finished, or whether any
+//! object has a variant that the build deletes. A new build also reads a sample where its forms may hide a change, and
+//! searches the stored work if it seems to rename a member of an argument.
 //!
 //! | file | contents |
 //! |---|---|
 //! | `form` | describes the stored state of one type |
 //! | `history` | the accepted forms of a type, and their conflicts with a new one |
 //! | `search` | finds an object that a conflict affects |
+//! | `sample` | finds the changes that only stored values show |
+//! | `arguments` | finds the renamed members that messages and flows would lose |
 //! | `review` | compares all types of a build |
 //! | `refusal` | the error, with its remedies |
 
+mod arguments;
 mod form;
 mod history;
 mod refusal;
 mod review;
+mod sample;
 mod search;
 
 use std::collections::BTreeMap;
@@ -72,7 +77,7 @@ impl Admission {
     /// Describes the bound types of `engine`. Runs their `Deserialize` and `Default`.
     #[must_use]
     pub fn new(engine: &Engine) -> Self {
-        Self { engine: engine.clone(), build: BuildTypes::of(engine.registry()) }
+        Self { engine: engine.clone(), build: BuildTypes::of(engine.registry(), engine.holds().fingerprint()) }
     }
 
     /// Releases the handlers, or returns the refusal. A refusal changes nothing.
@@ -132,7 +137,7 @@ impl Admission {
     async fn try_record(&self) -> Result<bool, CheckError> {
         let recorded = self.read_latest().await?;
         let mut histories = recorded.histories.clone();
-        self.build.add_to(&mut histories);
+        self.build.record(&mut histories, &self.engine).await?;
         self.store(&recorded, histories).await
     }
 

@@ -71,17 +71,17 @@ pub(super) fn check_object(
             if let Some(indexes) = indexes {
                 indexes.check_object(object, &comparison, tally);
             }
+            if comparison.has_collections {
+                check_collections(code, object, same_fields, tally);
+            }
         }
-        Ok(None) => return,
-        Err(panic) => return tally.add(Unreadable, whole, item, &panic, CONVERT_FIELD),
-    }
-    if !object.collections.is_empty() {
-        check_collections(code, object, same_fields, tally);
+        Ok(None) => {}
+        Err(panic) => tally.add(Unreadable, whole, item, &panic, CONVERT_FIELD),
     }
 }
 
 /// Returns the object's collections without their entries, so that a load can tell a reference from data.
-fn collection_heads(object: &ExportedObject) -> EntrySource {
+pub(super) fn collection_heads(object: &ExportedObject) -> EntrySource {
     let source = EntrySource::default();
     for row in &object.collections {
         source.apply(&[CollectionChange { id: row.id, head: row.head, ..CollectionChange::default() }]);
@@ -90,7 +90,7 @@ fn collection_heads(object: &ExportedObject) -> EntrySource {
 }
 
 /// Returns the result of `read` on the fields that decode, so that one unreadable field does not hide other findings.
-fn without_unreadable<T>(
+pub(super) fn without_unreadable<T>(
     fields: &Fields,
     read: impl Fn(&Fields) -> Result<T, StateError>,
     mut unreadable: impl FnMut(&StateError),
@@ -111,7 +111,7 @@ fn without_unreadable<T>(
     }
 }
 
-fn collections(code: &dyn Executable, object: &ExportedObject) -> Option<Vec<CollectionField>> {
+pub(super) fn collections(code: &dyn Executable, object: &ExportedObject) -> Option<Vec<CollectionField>> {
     guarded(|| without_unreadable(&object.fields, |fields| collection_fields(code, fields), |_| {})).ok()?
 }
 
@@ -148,7 +148,10 @@ fn add_differences(fit: &StateFit, service: &str, item: Item<'_>, tally: &mut Ta
 fn check_collections(code: &dyn Executable, object: &ExportedObject, same_fields: &[String], tally: &mut Tally) {
     let Some(fields) = collections(code, object) else { return };
     for field in &fields {
-        tally.read.entries += field.unconverted.len() as u64;
+        // A plain map or list counts as a part of its object.
+        if field.id.is_some() {
+            tally.read.entries += field.unconverted.len() as u64;
+        }
         check_fit(object, field, &field.unconverted, same_fields, tally);
     }
     for row in &object.collections {

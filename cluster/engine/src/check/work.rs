@@ -1,5 +1,6 @@
 //! Checks messages, schedules and dead letters, and rehearses flows.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::rc::Rc;
@@ -77,14 +78,40 @@ pub(super) fn check(build: &NewBuild, running: RunningBuild<'_>, work: ExportedW
             return;
         }
     }
-    let is_built_in = transaction::is_target(&work.target.service, &work.target.handler);
-    let parts = if is_built_in { requested_parts(build, &work) } else { later_parts(&work) };
-    for request in (!is_built_in).then_some(&work).into_iter().chain(&parts) {
-        if let Err(Obstacle { kind, message, remedy }) = examine(build, running, request, item, tally) {
+    for request in requests(build, &work) {
+        if let Err(Obstacle { kind, message, remedy }) = examine(build, running, &request, item, tally) {
             let place = Place { service: &request.target.service, subject: &request.target.handler };
             tally.add(kind, place, item, &message, &remedy);
         }
     }
+}
+
+/// Returns the members that the handlers of `service` ignore in the arguments of `work`, as handlers and paths.
+pub(super) fn unread_members(build: &NewBuild, service: &str, work: &ExportedWork) -> Vec<(String, String)> {
+    // A build replaces or retires the declared schedules.
+    if matches!(work.kind(), WorkKind::DeclaredSchedule | WorkKind::RefusedLetter) || is_rejected_record(work) {
+        return Vec::new();
+    }
+    let mut unread = Vec::new();
+    for request in requests(build, work).iter().filter(|request| request.target.service == service) {
+        let name = &request.target.handler;
+        let Ok(code) = find_code(build, request) else { continue };
+        let Some(handler) = code.descriptor().handlers.iter().position(|known| known.name == *name) else { continue };
+
+        let (_, losses) = decoding_losses(|| guarded(|| code.check_argument(handler, &request.input).is_ok()));
+        let losses = losses.into_iter().filter(|loss| loss.kind == LossKind::Unread);
+        unread.extend(losses.map(|loss| (name.clone(), loss.path)));
+    }
+    unread
+}
+
+/// Returns the requests for handlers in `work`. A transaction has several.
+fn requests<'a>(build: &NewBuild, work: &'a ExportedWork) -> Vec<Cow<'a, ExportedWork>> {
+    if transaction::is_target(&work.target.service, &work.target.handler) {
+        return requested_parts(build, work).into_iter().map(Cow::Owned).collect();
+    }
+    let later = later_parts(work).into_iter().map(Cow::Owned);
+    [Cow::Borrowed(work)].into_iter().chain(later).collect()
 }
 
 /// Returns whether `work` is the dead letter of a Kafka record that never became an invocation. No build can redrive

@@ -29,9 +29,13 @@ pub(super) fn review_deploy(
     old: &Registry,
     new: &Registry,
 ) -> Result<TypeHistories, IncompatibleTypes> {
-    let mut histories = histories.clone();
-    BuildTypes::of(old).add_to(&mut histories);
-    let reviewed = BuildTypes::of(new).review(histories, &WorldObjects(driver)).now_or_never();
+    let objects = WorldObjects(driver);
+    let review = async {
+        let mut histories = histories.clone();
+        BuildTypes::of(old, None).record(&mut histories, &objects).await?;
+        BuildTypes::of(new, None).review(histories, &objects).await
+    };
+    let reviewed = review.now_or_never();
     reviewed.expect("the tables of a world need no wait").expect("the model disk can be read")
 }
 

@@ -1,6 +1,8 @@
 //! The comparison of stored types at a start, over several releases. `change_table` has the single changes.
 
+mod arguments;
 mod nodes;
+mod samples;
 
 use std::collections::BTreeMap;
 
@@ -282,5 +284,24 @@ fn search_reaches_an_entry_beyond_the_first_page() {
         assert!(refused(&world, renamed()).is_empty());
         hotel.fill(Some("nuts".to_owned())).await.unwrap();
         assert_eq!(refused(&world, renamed()), ["Hotel.guests[].allergy"]);
+    });
+}
+
+#[test]
+fn search_reaches_an_entry_of_a_plain_map_that_has_become_a_collection() {
+    #[derive(Serialize, Deserialize)]
+    struct Line {
+        note: Option<String>,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct RenamedLine {
+        remark: Option<String>,
+    }
+
+    release!(() { lines: BTreeMap<String, Line> }).into_world().run(async |world| {
+        set(&world.client(), "a", json!({"lines": {"lamp": {"note": "gift"}}})).await;
+        world.deploy(release!(() { lines: Map<String, Line> }).into_world()).await;
+        assert_eq!(refused(&world, release!(() { lines: Map<String, RenamedLine> })), ["Wallet.lines[].note"]);
     });
 }

@@ -45,7 +45,7 @@ pub struct CollectionField {
     pub is_log: bool,
     /// `None` while the field is empty or holds a plain map or list.
     pub id: Option<CollectionId>,
-    /// The entries that a conversion has not moved from the field to rows.
+    /// The entries that a conversion has not moved from the field to rows. A plain map or list has all of them here.
     pub unconverted: Vec<EntryChange>,
     check: EntryCheck,
     recode: Option<Recode>,
@@ -88,9 +88,8 @@ pub fn collection_fields(service: &dyn Executable, fields: &Fields) -> Result<Ve
     let (_, report) = capture(false, || service.instantiate(fields)?.fields())?;
     let described = report.collections.iter().filter_map(|collection| {
         let state = collection.lock();
-        let unconverted = state.pending.iter().filter(|_| state.id.is_some());
         let unconverted =
-            unconverted.map(|(key, value)| EntryChange { key: key.clone(), value: value.clone() }).collect();
+            state.pending.iter().map(|(key, value)| EntryChange { key: key.clone(), value: value.clone() }).collect();
         Some(CollectionField {
             name: state.field.clone()?,
             is_log: state.is_log,

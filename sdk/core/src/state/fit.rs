@@ -43,6 +43,8 @@ pub struct StateComparison {
     pub losses: Vec<Loss>,
     /// The encoding of the loaded struct.
     pub loaded: Fields,
+    /// Whether the struct has a `Map` or `Log`. The comparison omits their entries, even those that a field holds.
+    pub has_collections: bool,
 }
 
 /// Compares `stored` with its encoding by `service`. Runs user code, but no handler.
@@ -51,9 +53,10 @@ pub struct StateComparison {
 /// [`StateError`] when the struct cannot read the state.
 pub fn compare_state(service: &dyn Executable, stored: &Fields) -> Result<StateComparison, StateError> {
     let instance = service.instantiate(stored)?;
-    let (loaded, _) = capture(false, || instance.fields())?;
+    let (loaded, report) = capture(false, || instance.fields())?;
+    let has_collections = !report.collections.is_empty();
     if loaded == *stored {
-        return Ok(StateComparison { fit: StateFit::default(), losses: Vec::new(), loaded });
+        return Ok(StateComparison { fit: StateFit::default(), losses: Vec::new(), loaded, has_collections });
     }
     let layout = instance.layout();
     // The function of `bind_prepared` may have changed fields.
@@ -77,7 +80,7 @@ pub fn compare_state(service: &dyn Executable, stored: &Fields) -> Result<StateC
             losses.push(Loss { path: name.clone(), kind: LossKind::Unwritten });
         }
     }
-    Ok(StateComparison { fit, losses, loaded })
+    Ok(StateComparison { fit, losses, loaded, has_collections })
 }
 
 fn examine_migration(fit: &mut StateFit, migrate: fn(&mut Fields), stored: &Fields, migrated: &Fields) {
@@ -131,6 +134,15 @@ pub fn random_state_paths(service: &dyn Executable, stored: &Fields, loaded: &Fi
     if stored == loaded {
         return BTreeSet::new();
     }
-    let again = service.instantiate(stored).and_then(|instance| instance.layout().load_and_save(service, stored));
-    random_field_paths(stored, loaded, &again.unwrap_or_default())
+    let differences = |fields: &Fields| {
+        let other = service.instantiate(fields).and_then(|instance| instance.layout().load_and_save(service, fields));
+        random_field_paths(stored, loaded, &other.unwrap_or_default())
+    };
+    let paths = differences(stored);
+    if paths.is_empty() {
+        return paths;
+    }
+
+    // A member that differs even after it was stored has a nonce in its encoding.
+    &paths - &differences(loaded)
 }

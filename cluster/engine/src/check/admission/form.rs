@@ -8,8 +8,10 @@ use abide_sdk::host::outline::{Member, Shape, ValueType};
 use abide_sdk::service::Fields;
 use serde::{Deserialize, Serialize};
 
+use crate::check::rollback::shapes::{Root, differences};
+
 /// The size limit of a form's JSON, in bytes. Of a larger one, only the names of the fields are kept.
-const FORM_BYTES_MAX: usize = TypeHistoryRow::JSON_BYTES_MAX / 4;
+pub(super) const FORM_BYTES_MAX: usize = TypeHistoryRow::JSON_BYTES_MAX / 4;
 
 /// The way in which one build stores the state of a type. The meta group keeps it as JSON, so it must stay readable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,21 +72,41 @@ impl StoredForm {
 
     /// Returns the forms that the aliases of this one stand for. Each has one name per member.
     pub(super) fn aliased_forms(&self) -> Vec<Self> {
-        let mut forms = Vec::new();
-        for position in 0.. {
-            let mut fields = self.fields.clone();
-            if !keep_name(&mut fields, position) {
-                break;
-            }
-            forms.push(Self { fields, has_migrate: false, ..self.clone() });
-        }
-        forms
+        let aliased = aliased_members(&self.fields).into_iter();
+        aliased.map(|fields| Self { fields, has_migrate: false, ..self.clone() }).collect()
+    }
+
+    /// Returns whether the type can change while its form stays the same.
+    pub(super) fn hides_structure(&self) -> bool {
+        self.is_opaque || !self.opaque_paths().is_empty()
+    }
+
+    pub(super) fn opaque_paths(&self) -> BTreeSet<String> {
+        opaque_paths(&self.read_shape())
     }
 
     /// Returns the field that has `name` as its name or alias.
     pub(super) fn field(&self, name: &str) -> Option<&Member> {
         self.fields.iter().find(|field| field.names.iter().any(|known| known == name))
     }
+}
+
+/// Returns the paths of the types in `state` that hide their structure. Only they differ from themselves.
+pub(super) fn opaque_paths(state: &Shape) -> BTreeSet<String> {
+    differences(Root::State, "", state, state).into_iter().map(|found| found.path).collect()
+}
+
+/// Returns the variants of `members` that their aliases stand for. Each has one name per member.
+pub(super) fn aliased_members(members: &[Member]) -> Vec<Vec<Member>> {
+    let mut variants = Vec::new();
+    for position in 0.. {
+        let mut variant = members.to_vec();
+        if !keep_name(&mut variant, position) {
+            break;
+        }
+        variants.push(variant);
+    }
+    variants
 }
 
 /// Gives each member with aliases only its name at `position`, or its last one. Returns whether any has that position.

@@ -9,7 +9,9 @@ use abide_sdk::host::outline::Shape;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::form::StoredForm;
+use super::arguments::ArgumentHistory;
+use super::form::{StoredForm, opaque_paths};
+use super::sample::{Misread, SampleHistory};
 use crate::check::rollback::shapes::{Difference, Effect, Root, differences};
 
 /// Maximum number of forms per type. The one that has not started for the longest time is forgotten first.
@@ -32,6 +34,11 @@ pub(crate) struct TypeHistory {
     successor: Option<String>,
     /// Whether a build has bound this type since, so that it may have objects now.
     has_returned: bool,
+    #[serde(default)]
+    pub(super) samples: SampleHistory,
+    /// The history of a service has nothing else.
+    #[serde(default)]
+    pub(super) arguments: ArgumentHistory,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +105,31 @@ impl TypeHistory {
         self.forms.iter().any(is_known)
     }
 
+    pub(super) fn has_forms(&self) -> bool {
+        !self.forms.is_empty()
+    }
+
+    /// Returns the paths of the members that `new` adds to the latest form. An admitted form adds none.
+    pub(super) fn added_members(&self, new: &StoredForm) -> Vec<String> {
+        let Some(latest) = self.forms.first().filter(|_| !self.admits(new)) else { return Vec::new() };
+        let found = differences(Root::State, "", &new.written_shape(), &latest.form.read_shape());
+        found.into_iter().filter(Difference::is_unknown_member).map(|found| found.path).collect()
+    }
+
+    /// Returns whether the comparison of forms has already let a build lose the value at `path`.
+    pub(super) fn explains(&self, path: &str, misread: Misread) -> bool {
+        let is_in_field = |known: &&String| path.is_empty() || field_of(known) == field_of(path);
+        let mut settled = self.forms.iter().flat_map(|it| &it.settled).filter(is_in_field);
+        let retired = self.forms.iter().flat_map(|it| &it.retired).filter(is_in_field);
+        match misread {
+            Misread::Unused => true,
+            Misread::Unread => settled.chain(retired).any(|known| member_of(known) == member_of(path)),
+            Misread::Random => false,
+            // An error names only the field.
+            Misread::Unreadable => settled.next().is_some(),
+        }
+    }
+
     /// Keeps the missing type from stopping later builds.
     pub(super) fn abandon(&mut self) {
         self.is_abandoned = true;
@@ -123,7 +155,7 @@ impl TypeHistory {
         let is_telling = |name: &&String| *name != "run";
         let handler_count = self.handlers.iter().filter(is_telling).count();
         let same_names = same_fields.count() + self.handlers.intersection(handlers).filter(is_telling).count();
-        !self.is_abandoned && 2 * same_names >= fields.len() + handler_count
+        self.has_forms() && !self.is_abandoned && 2 * same_names >= fields.len() + handler_count
     }
 
     /// Returns the conflicts that no earlier build has settled, those of the latest form first.
@@ -201,10 +233,6 @@ pub(super) fn member_of(path: &str) -> &str {
 /// Returns the differences that a change of the code has caused.
 fn changes(old: &StoredForm, new: &StoredForm) -> Vec<Difference> {
     let (written, read) = (old.written_shape(), new.read_shape());
-    // An opaque type differs even from itself.
-    let opaque_paths = |shape: &Shape| -> BTreeSet<String> {
-        differences(Root::State, "", shape, shape).into_iter().map(|found| found.path).collect()
-    };
     let stays_opaque = &opaque_paths(&written) & &opaque_paths(&read);
     let mut found = differences(Root::State, "", &written, &read);
     found.retain(|found| found.effect != Effect::Unknown || !stays_opaque.contains(&found.path));

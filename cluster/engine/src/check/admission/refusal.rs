@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use abide_model::error::STATE_MISMATCH;
 use abide_sdk::service::{Kind, ServiceDescriptor};
 
+use super::arguments::RenamedMember;
 use super::history::{Conflict, field_of, member_of};
+use super::sample::Misread;
 use crate::check::rollback::shapes::{Effect, REQUIRED_MEMBER};
 
 /// A build would misread or destroy the data that earlier builds have stored. Its text has a remedy for each place.
@@ -77,6 +79,40 @@ impl TypeFault {
         Self { path: full_path(service, &conflict.path), problem, remedy }
     }
 
+    pub(super) fn of_misread(service: &str, path: &str, misread: Misread) -> Self {
+        let (problem, remedy) = match misread {
+            Misread::Unused | Misread::Unread => {
+                ("this build does not see the stored values: it lacks this member", alias_remedy(path))
+            }
+            Misread::Random => (
+                "stored values lack this member, and its default differs at each load",
+                format!(
+                    "Use an `Option` or a constant default. Or accept this, and store the defaults with `abide state \
+                     migrate {service}` or the collection's `migrate`."
+                ),
+            ),
+            Misread::Unreadable => (
+                "this build cannot read the stored values",
+                "Give a renamed variant or member `#[serde(alias = \"…\")]`, and a new member `#[serde(default)]`. \
+                 `--check` shows the error."
+                    .to_owned(),
+            ),
+        };
+        Self { path: full_path(service, path), problem: problem.to_owned(), remedy }
+    }
+
+    pub(super) fn of_argument(service: &str, member: &RenamedMember) -> Self {
+        let RenamedMember { path, new_name, .. } = member;
+        Self {
+            path: full_path(service, path),
+            problem: format!(
+                "this build does not see the values in stored messages, flows, schedules or dead letters: it lacks \
+                 this name and adds `{new_name}`"
+            ),
+            remedy: alias_remedy(path),
+        }
+    }
+
     pub(super) fn of_dropped_migrate(service: &str, path: &str) -> Self {
         Self {
             path: full_path(service, path),
@@ -96,9 +132,13 @@ impl TypeFault {
     }
 }
 
+fn alias_remedy(path: &str) -> String {
+    format!("If you renamed it, add `#[serde(alias = {:?})]`.", member_of(path))
+}
+
 fn remedy(conflict: &Conflict) -> String {
     let name = member_of(&conflict.path);
-    let alias = format!("If you renamed it, add `#[serde(alias = {name:?})]`.");
+    let alias = alias_remedy(&conflict.path);
     let is_variant = conflict.path.strip_suffix(name).is_some_and(|rest| rest.ends_with("::"));
     match conflict.effect {
         Effect::Superseded if field_of(&conflict.path) == conflict.path => {
@@ -117,5 +157,5 @@ fn remedy(conflict: &Conflict) -> String {
 
 /// Returns the argument of `accept_loss` for `path` in the state of `service`.
 pub(super) fn full_path(service: &str, path: &str) -> String {
-    format!("{service}.{path}")
+    if path.is_empty() { service.to_owned() } else { format!("{service}.{path}") }
 }

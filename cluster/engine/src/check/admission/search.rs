@@ -25,7 +25,7 @@ pub(crate) trait ObjectSource {
 
 /// The part of each partition that a search reads.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum SearchDepth {
+pub(super) enum SearchDepth {
     /// The cost of a healthy `migrate` must not grow with the data.
     FirstPage,
     AllPages,
@@ -104,20 +104,39 @@ async fn find_page(
     depth: SearchDepth,
     mut matches: impl FnMut(&ExportPage) -> bool,
 ) -> Result<bool, CheckError> {
-    let mut prefix = KeyWriter::new(table);
-    prefix.text(service);
-    let (first, end) = prefix.prefix_bounds();
     for partition in (0..source.partitions()).map(PartitionId) {
-        let mut from = Some(Bytes::copy_from_slice(&first));
-        while let Some(cursor) = from {
-            let page = source.page(partition, cursor, Bytes::copy_from_slice(&end)).await?;
-            if matches(&page) {
-                return Ok(true);
-            }
-            from = page.next().filter(|_| depth == SearchDepth::AllPages);
+        if find_page_between(source, partition, service_bounds(table, service), depth, &mut matches).await? {
+            return Ok(true);
         }
     }
     Ok(false)
+}
+
+/// Returns whether a page of the rows in `first..end` matches.
+pub(super) async fn find_page_between(
+    source: &impl ObjectSource,
+    partition: PartitionId,
+    (first, end): (Bytes, Bytes),
+    depth: SearchDepth,
+    matches: &mut impl FnMut(&ExportPage) -> bool,
+) -> Result<bool, CheckError> {
+    let mut from = Some(first);
+    while let Some(cursor) = from {
+        let page = source.page(partition, cursor, end.clone()).await?;
+        if matches(&page) {
+            return Ok(true);
+        }
+        from = page.next().filter(|_| depth == SearchDepth::AllPages);
+    }
+    Ok(false)
+}
+
+/// Returns the range of the row keys of `service` in `table`.
+pub(super) fn service_bounds(table: u8, service: &str) -> (Bytes, Bytes) {
+    let mut prefix = KeyWriter::new(table);
+    prefix.text(service);
+    let (first, end) = prefix.prefix_bounds();
+    (Bytes::copy_from_slice(&first), Bytes::copy_from_slice(&end))
 }
 
 fn check_page(code: &dyn Executable, page: &ExportPage) -> Vec<Finding> {

@@ -4,6 +4,8 @@ use abide_sdk::host::outline::{Member, Shape};
 
 /// The reason of a difference at a member that the writer lacks.
 pub(in crate::check) const REQUIRED_MEMBER: &str = "it requires this member, which is not written";
+const UNKNOWN_MEMBER: &str = "it does not know this member";
+const DENIED_MEMBER: &str = "the struct denies unknown members";
 
 /// The consequence for a written value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +24,14 @@ pub(in crate::check) struct Difference {
     pub(in crate::check) path: String,
     pub(in crate::check) effect: Effect,
     pub(in crate::check) reason: String,
+}
+
+impl Difference {
+    /// Returns whether the reader lacks the written member at this path.
+    pub(in crate::check) fn is_unknown_member(&self) -> bool {
+        matches!(self.effect, Effect::Superseded | Effect::Hidden)
+            || [UNKNOWN_MEMBER, DENIED_MEMBER].contains(&self.reason.as_str())
+    }
 }
 
 /// The use of the compared types.
@@ -115,12 +125,10 @@ impl Differences {
             let is_renamed = read.iter().any(|other| shares_name(member, other));
             match known {
                 Some(reader) => self.compare(&path, inner, &member.shape, &reader.shape),
-                None if is_strict => {
-                    self.add(&path, Effect::Unreadable, "the struct denies unknown members".to_owned())
-                }
+                None if is_strict => self.add(&path, Effect::Unreadable, DENIED_MEMBER.to_owned()),
                 None if is_renamed => self.add(&path, Effect::Dropped, "the member has another name".to_owned()),
                 None if position == Position::Movable => {
-                    self.add(&path, Effect::Dropped, "it does not know this member".to_owned());
+                    self.add(&path, Effect::Dropped, UNKNOWN_MEMBER.to_owned());
                 }
                 None => match added {
                     Some(added) => {

@@ -214,7 +214,7 @@ async fn unknown_member_does_not_move_to_another_variant(world: World) {
     for key in ["kept", "replaced"] {
         client.object::<new::Contract>(key).choose(card.clone()).await.unwrap();
     }
-    world.deploy(World::builder().bind::<old::Contract>()).await;
+    world.deploy(World::builder().bind::<old::Contract>().accept_loss("Contract.method.is_verified")).await;
     client.object::<old::Contract>("kept").sign(1).await.unwrap();
     client.object::<old::Contract>("replaced").choose(old::PayMethod::Bank { number: 2 }).await.unwrap();
     world.deploy(World::builder().bind::<new::Contract>()).await;
