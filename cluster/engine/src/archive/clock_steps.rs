@@ -3,6 +3,7 @@
 //! A replay stops at the first entry that is later than its moment. A step back lets dates occur twice, so it ends the
 //! restorable range, and the next cut begins another one. A step forward matters only among such repeated dates.
 
+use abide_model::id::Millis;
 use abide_snapshot::{CLOCK_STEP_MS_MIN, LogGap, SegmentTime};
 use tokio::time::Instant;
 
@@ -12,6 +13,8 @@ pub(super) struct ClockReading {
     pub(super) time: SegmentTime,
     /// `None` for the last segment in the store, which another process may have uploaded.
     pub(super) read_at: Option<Instant>,
+    /// The date through which the store had this node's groups then. After a step, their marks may be from either clock.
+    pub(super) uploaded_until: Millis,
 }
 
 impl ClockReading {
@@ -21,7 +24,7 @@ impl ClockReading {
         let step =
             gaps.iter().filter(follows_segment).max_by_key(|gap| gap.cut).filter(|_| !last_segment.is_repeated());
         let time = step.map_or(last_segment, |step| SegmentTime { order: step.until, date: step.from });
-        Self { time, read_at: None }
+        Self { time, read_at: None, uploaded_until: time.date }
     }
 
     /// Returns the period that the clock has stepped over, if it shows `next` at `now`.
@@ -32,8 +35,9 @@ impl ClockReading {
         // The lead also grows if another node has uploaded later dates.
         let has_fallen_behind = lead_ms(next) > lead_ms(last) + CLOCK_STEP_MS_MIN;
         if next.date.plus(CLOCK_STEP_MS_MIN) < expected || has_fallen_behind {
-            // The step may have directly followed the last reading.
-            return Some(LogGap::clock_step(next.date - elapsed, next.order.max(expected)));
+            // The step may have directly followed the last reading, or a larger step forward.
+            let from = last.date.min(next.date - elapsed);
+            return Some(LogGap::clock_step(from, next.order.max(expected)));
         }
         // Downtime counts too, because it looks the same.
         let has_skipped = next.date > expected.plus(CLOCK_STEP_MS_MIN);
@@ -49,15 +53,13 @@ fn lead_ms(time: SegmentTime) -> u64 {
 mod tests {
     use std::time::Duration;
 
-    use abide_model::id::Millis;
-
     use super::*;
 
     /// Takes the order and the date of two uploads in seconds, and the seconds between them if one process made both.
     fn step(last: (u64, u64), elapsed: Option<u64>, next: (u64, u64)) -> Option<(u64, u64)> {
         let time = |(order, date): (u64, u64)| SegmentTime { order: Millis(order * 1_000), date: Millis(date * 1_000) };
         let start = Instant::now();
-        let reading = ClockReading { time: time(last), read_at: elapsed.map(|_| start) };
+        let reading = ClockReading { read_at: elapsed.map(|_| start), ..ClockReading::stored(time(last), &[]) };
         let gap = reading.step_to(time(next), start + Duration::from_secs(elapsed.unwrap_or(0)))?;
         Some((gap.from.0 / 1_000, gap.until.0 / 1_000))
     }
@@ -78,6 +80,11 @@ mod tests {
         assert_eq!(step((100, 100), Some(90), (160, 160)), Some((70, 190)));
         assert_eq!(step((100, 100), None, (100, 42)), Some((42, 100)));
         assert_eq!(step((100, 100), Some(2), (500, 102)), Some((100, 500)));
+    }
+
+    #[test]
+    fn step_forward_and_partly_back_is_a_gap_from_the_last_reading() {
+        assert_eq!(step((900, 100), Some(2), (5_000, 500)), Some((100, 5_000)));
     }
 
     #[test]

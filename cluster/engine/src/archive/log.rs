@@ -251,16 +251,19 @@ impl LogUploader<'_> {
             let time = cluster.segment_time();
             if let Some(reading) = self.reading.as_mut().filter(|_| self.unsent_steps.len() < UNSENT_STEPS_MAX) {
                 let now = Instant::now();
+                let uploaded_until = self.archive.uploaded_until();
                 if let Some(step) = reading.step_to(time, now) {
                     // The entries that await their upload have lost their dates too.
-                    let from = self.archive.uploaded_until().map_or(step.from, |time| time.min(step.from));
-                    self.unsent_steps.push(cluster.note_gap(LogGap { from, ..step }));
+                    let from = uploaded_until.map_or(step.from, |time| time.min(step.from));
+                    let reached = Some(reading.uploaded_until.max(from));
+                    self.unsent_steps.push(cluster.note_gap(LogGap { from, reached, ..step }));
                     // A segment that follows the mark must state no time of the earlier clock.
                     for run in self.unsent.iter_mut().flat_map(|segment| &mut segment.runs) {
                         run.complete_at = 0;
                     }
                 }
-                *reading = ClockReading { time, read_at: Some(now) };
+                let uploaded_until = uploaded_until.map_or(time.date, |date| date.min(time.date));
+                *reading = ClockReading { time, read_at: Some(now), uploaded_until };
             }
             let Some(step) = self.unsent_steps.first().copied() else { return Ok(time) };
             repository.put_gap(founded_at, step).await?;

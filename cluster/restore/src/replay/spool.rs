@@ -242,7 +242,7 @@ impl LogSpool {
         let mut spool = Self::new(options.folder, &snapshots)?;
         let Some(oldest) = snapshots.iter().map(|meta| meta.created_at).min() else { return Ok(spool) };
 
-        let step_at = gaps.iter().filter(|gap| gap.hides(cut, options.until)).map(|gap| gap.from).min();
+        let step_at = cut.step_over(options.until, &gaps);
         let is_of_earlier_release = snapshots.iter().any(|meta| meta.features < u32::from(codec::LEVEL_17));
         let margin_ms =
             if is_of_earlier_release && options.until == LATEST { MISPLACED_END_MS_MAX } else { LOG_SKEW_MS };

@@ -147,7 +147,7 @@ impl CutIndex {
             let reaching = self.reaching(moment);
             cuts.sort_by_cached_key(|cut| {
                 let earlier_steps = self.clock_steps.iter().filter(|step| step.precedes(cut)).count();
-                let is_hidden = self.clock_steps.iter().any(|step| step.hides(cut, moment));
+                let is_hidden = cut.step_over(moment, &self.clock_steps).is_some();
                 (reaching.contains(&cut.number).then_some(earlier_steps), !is_hidden, cut.ended_at)
             });
         }

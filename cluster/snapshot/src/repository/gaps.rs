@@ -10,7 +10,7 @@ use crate::limits::SMALL_OBJECT_BYTES_MAX;
 use crate::store::list_all;
 use crate::{Depth, SnapshotError};
 
-/// The first word of a mark's content. The number of the cut follows it.
+/// The first word of a mark's content. The number of the cut and [`LogGap::reached`] follow it.
 const GAP: &str = "gap";
 const CLOCK_STEP: &str = "clock";
 
@@ -24,6 +24,8 @@ pub struct LogGap {
     pub cut: Option<u64>,
     /// Whether the log has all entries, but a clock has stepped from one end of the period to the other.
     pub is_clock_step: bool,
+    /// The date through which the log was uploaded before a clock stepped. Later entries may have dates of either clock.
+    pub reached: Option<Millis>,
 }
 
 impl LogGap {
@@ -66,13 +68,6 @@ impl LogGap {
         }
     }
 
-    /// Returns whether a replay from `cut` would meet a clock's step over `moment`, and take that for the moment itself.
-    #[must_use]
-    pub fn hides(&self, cut: &WholeCut, moment: Millis) -> bool {
-        let is_inside = self.from < moment && moment < self.until;
-        self.is_clock_step && is_inside && !self.precedes(cut) && self.begins_after(cut)
-    }
-
     /// Returns whether `cut` is dated before the gap. A gap begins with the last upload, which a cut may follow slightly.
     pub(super) fn begins_after(&self, cut: &WholeCut) -> bool {
         cut.ended_at <= self.from.plus(LOG_SKEW_MS)
@@ -83,7 +78,11 @@ impl Repository {
     /// Records a gap. Another gap with the same period is replaced.
     pub async fn put_gap(&self, founded_at: u64, gap: LogGap) -> Result<(), SnapshotError> {
         let kind = if gap.is_clock_step { CLOCK_STEP } else { GAP };
-        let content = gap.cut.map_or_else(|| kind.to_owned(), |number| format!("{kind} {number}"));
+        let content = match (gap.cut, gap.reached) {
+            (None, _) => kind.to_owned(),
+            (Some(number), None) => format!("{kind} {number}"),
+            (Some(number), Some(reached)) => format!("{kind} {number} {}", reached.0),
+        };
         self.store.put(&self.gap_key(founded_at, gap), content.into()).await?;
         Ok(())
     }
@@ -106,8 +105,11 @@ impl Repository {
             result => result?.bytes,
         };
         let content = String::from_utf8_lossy(&content);
-        let (kind, number) = content.split_once(' ').unwrap_or((&content, ""));
-        Ok(LogGap { cut: number.parse().ok(), is_clock_step: kind == CLOCK_STEP, ..listed })
+        let mut words = content.split(' ');
+        let is_clock_step = words.next() == Some(CLOCK_STEP);
+        let cut = words.next().and_then(|number| number.parse().ok());
+        let reached = words.next().and_then(|date| date.parse().ok()).map(Millis);
+        Ok(LogGap { cut, is_clock_step, reached, ..listed })
     }
 
     pub(super) fn gap_key(&self, founded_at: u64, gap: LogGap) -> String {

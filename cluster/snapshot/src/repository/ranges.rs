@@ -161,7 +161,37 @@ impl WholeCut {
 
         let end_at =
             |gap: &LogGap| if !gap.is_clock_step || gap.begins_after(self) { gap.from } else { before_step(gap) };
-        gaps.iter().filter(|gap| !gap.precedes(self)).map(end_at).min()
+        let ends = gaps.iter().filter(|gap| !gap.precedes(self)).map(end_at);
+        // The date of a cut does not prove that the clock has run there, because it may have jumped.
+        ends.chain(self.last_reliable_date(gaps)).min()
+    }
+
+    /// Returns the date at which a replay from this cut meets a clock's step over `moment`, if it does. The replay would
+    /// take that step for the moment itself.
+    #[must_use]
+    pub fn step_over(&self, moment: Millis, gaps: &[LogGap]) -> Option<Millis> {
+        let last_cut = *self.numbers_between(gaps).end();
+        let reliable_until = self.last_reliable_date(gaps);
+        let start = |step: &LogGap| {
+            if step.begins_after(self) {
+                Some(step.from)
+            } else {
+                reliable_until.filter(|_| step.cut == Some(last_cut))
+            }
+        };
+
+        let steps = gaps.iter().filter(|gap| gap.is_clock_step && !gap.precedes(self) && moment < gap.until);
+        steps.filter_map(start).filter(|date| *date < moment).min()
+    }
+
+    /// Returns the date through which the log after this cut was uploaded before the next step of a clock, if one follows.
+    fn last_reliable_date(&self, gaps: &[LogGap]) -> Option<Millis> {
+        let last_cut = *self.numbers_between(gaps).end();
+        let dates = gaps.iter().filter(|gap| gap.cut == Some(last_cut)).filter_map(|gap| gap.reached);
+
+        // Steps share their place among the cuts if no cut lies between them. A later one may start far before this cut.
+        let of_own_clock = dates.clone().filter(|date| self.ended_at <= date.plus(LOG_SKEW_MS));
+        of_own_clock.min().or_else(|| dates.max())
     }
 
     /// Returns whether a clock had stepped back when this cut was taken, although no mark of that step precedes it.
@@ -222,6 +252,23 @@ mod tests {
         let (first, ahead) = (cut(1, 1_000), cut(2, 5_000));
         let step = LogGap::clock_step(Millis(700_000), Millis(1_100_000)).after_cut(2);
         assert_eq!(first.range_end(&[&first, &ahead], &[step]), Some(Millis(1_100_000 - LOG_SKEW_MS)));
+    }
+
+    #[test]
+    fn cut_during_a_jump_of_the_clock_neither_extends_a_range_nor_covers_the_skipped_dates() {
+        let cut = |number, time| WholeCut { number, created_at: time, ended_at: time, ..WholeCut::default() };
+        let (first, ahead) = (cut(1, Millis(1_000_000)), cut(2, Millis(5_000_000)));
+        let reached = Some(Millis(1_020_000));
+        let step = LogGap { reached, ..LogGap::clock_step(Millis(700_000), Millis(5_001_000)).after_cut(2) };
+        // The clock returns before another cut is taken.
+        let back = LogGap::clock_step(Millis(710_000), Millis(5_010_000)).after_cut(2);
+        let back = LogGap { reached: Some(back.from), ..back };
+
+        for gaps in [&[step][..], &[step, back]] {
+            assert_eq!(first.range_end(&[&first, &ahead], gaps), reached);
+            assert_eq!(first.step_over(Millis(1_020_000), gaps), None);
+            assert_eq!(first.step_over(Millis(3_000_000), gaps), reached);
+        }
     }
 
     #[test]
