@@ -242,8 +242,8 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         clap_complete::generate(shell, &mut Cli::command(), "abide", &mut script);
         return output.write(&String::from_utf8_lossy(&script));
     }
-    // These commands replay backups in `TMPDIR`.
-    if matches!(command, CliCommand::State(_) | CliCommand::Snapshot(_)) {
+    // These commands replay backups in `TMPDIR`, or in the folder that they restore.
+    if matches!(command, CliCommand::State(_) | CliCommand::Snapshot(_) | CliCommand::Cluster(_)) {
         output::clean_up_on_signals()?;
     }
     let credentials = Credentials::load(global.credentials)?;
