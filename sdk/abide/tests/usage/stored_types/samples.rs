@@ -233,12 +233,14 @@ fn new_member_with_a_random_default_is_refused_where_a_stored_value_lacks_it() {
         id: u64,
     }
 
-    let numbered = || release!(() {
+    let numbered = || {
+        release!(() {
             #[serde(default = "next_number")]
             id: u64,
             lines: Vec<NumberedLine>,
             all: Map<String, NumberedLine>
-        });
+        })
+    };
     with_state(
         release!(() { lines: Vec<Line>, all: Map<String, Line> }),
         json!({"lines": [{"cents": 1}]}),
