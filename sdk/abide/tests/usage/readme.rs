@@ -31,7 +31,7 @@ impl Payments {
         cx.object::<Account>(&from).transfer(("payouts".to_owned(), amount)).await.or_terminal()?;
         let payment = async {
             cx.sleep(Duration::from_secs(24 * 60 * 60)).await?; // survives restarts
-            cx.run("pay", || async { Ok(()) }).await // any async code, such as a request to a bank
+            cx.shield(cx.run("pay", || async { Ok(()) })).await // any async code, such as a request to a bank
         };
         let result = payment.await;
         if result.is_err() {
