@@ -8,7 +8,7 @@
 //! | an operator reschedules it | the next run moves |
 //! | the invocation that set it is killed | nothing, because that may be one of its runs |
 //! | it is due | the leader is asked for a run, repeatedly until it responds |
-//! | the leader responds while the previous run still waits, or a shared one waits for its retry | that run stands for this time too |
+//! | the leader responds while the previous run still waits, or a shared one is being retried | that run stands for this time too |
 //! | a run ends in any way | nothing |
 
 use abide_model::command::{Access, Invoke, Target};
@@ -129,7 +129,13 @@ pub(crate) fn start_run(txn: &mut Txn<'_>, command: TimerRun) -> Result<(), Read
 /// Later runs would not queue behind such a run, so an outage would pile them up without a limit.
 fn retries_without_key(run: &InvocationRow) -> bool {
     let is_shared = run.target.as_ref().is_some_and(|target| target.access() == Access::Shared);
-    is_shared && matches!(run.status, Some(Status::BackingOff(_)))
+    let is_retried = match run.status {
+        Some(Status::BackingOff(_)) => true,
+        // A retry may take long to fail, and a step waits for a short delay within its attempt.
+        Some(Status::Running(_)) => run.failures > 0 || run.retries.is_some(),
+        _ => false,
+    };
+    is_shared && is_retried
 }
 
 /// Stores `rule`, and waits for its due time.

@@ -1,9 +1,11 @@
-use abide_model::command::{Body, Control, Invoke, Next, StateEdit, Target, Turn, Verb};
+use abide_model::command::{Append, Body, Control, Invoke, Next, StateEdit, Target, Turn, Verb};
 use abide_model::effect::Effect;
 use abide_model::erasure::{Erasure, ErasureCommand, ErasureId, KeySelection, Removal};
 use abide_model::id::{InvocationId, Millis, PartitionKey};
 use abide_model::limits::REPEATING_TIMERS_MAX;
-use abide_model::table::{Invocations, Letters, Objects};
+use abide_model::protocol::Code;
+use abide_model::retries::StepRetry;
+use abide_model::table::{Invocations, Letters, Objects, Status};
 use abide_model::timer::{TimerRule, TimerRun};
 use bytes::Bytes;
 
@@ -36,6 +38,12 @@ fn timer_run(due: u64, unique: u128) -> Body {
     Body::TimerRun(Box::new(TimerRun { timer: bytes(of_k(1)), due, run, next: due + PERIOD, zone_offset: None }))
 }
 
+fn shared_run(due: u64, unique: u128) -> Body {
+    let Body::TimerRun(mut command) = timer_run(due, unique) else { unreachable!() };
+    command.run.target = Some(watcher());
+    Body::TimerRun(command)
+}
+
 /// Returns an object with state, whose timer 1 has just become due.
 fn with_due_timer() -> World {
     let mut world = World::new();
@@ -43,6 +51,16 @@ fn with_due_timer() -> World {
     world.apply(Body::Turn(Turn { sends, ..direct(90, version(0, 0), vec![set("a", "1")]) }));
     let effects = world.at(DUE).apply(fire());
     assert!(effects.contains(&Effect::RepeatingTimerDue { timer: of_k(1), at: Millis(DUE) }), "{effects:?}");
+    world
+}
+
+fn with_started_shared_run() -> World {
+    let mut world = with_due_timer();
+    world.apply(shared_run(DUE, 2));
+    // Until the leader confirms its start, a run counts as waiting anyway.
+    let start = Append { id: bytes(of_k(2)), term: 1, attempt: 1, confirms_start: true, ..Append::default() };
+    world.apply(Body::Append(start));
+    assert!(!world.row(of_k(2)).is_withdrawable);
     world
 }
 
@@ -76,17 +94,28 @@ fn waiting_run_stands_for_later_times() {
 
 #[test]
 fn shared_run_that_waits_for_its_retry_stands_for_later_times() {
-    let mut world = with_due_timer();
-    let shared_run = |due, unique| {
-        let Body::TimerRun(mut command) = timer_run(due, unique) else { unreachable!() };
-        command.run.target = Some(watcher());
-        Body::TimerRun(command)
-    };
-    world.apply(shared_run(DUE, 2));
+    let mut world = with_started_shared_run();
     world.fail(of_k(2), Next::RetryAfter(10 * PERIOD));
     world.at(DUE + PERIOD).apply(fire());
     world.apply(shared_run(DUE + PERIOD, 3));
     assert_eq!(unfinished(&world), 2, "the timer and one run");
+}
+
+#[test]
+fn running_shared_run_stands_for_later_times_only_while_it_retries() {
+    let runs_after = |prepare: &dyn Fn(&mut World)| {
+        let mut world = with_started_shared_run();
+        prepare(&mut world);
+        world.at(DUE + PERIOD).apply(fire());
+        assert!(matches!(world.row(of_k(2)).status, Some(Status::Running(_))));
+        world.apply(shared_run(DUE + PERIOD, 3));
+        unfinished(&world) - 1
+    };
+    let step_failed = || message(Code::STEP_FAILED, &StepRetry { completion: 1, failures: 1, ..StepRetry::default() });
+
+    assert_eq!(runs_after(&|world| drop(world.fail(of_k(2), Next::RetryAfter(1)))), 1);
+    assert_eq!(runs_after(&|world| drop(world.append(of_k(2), vec![run(1), step_failed()]))), 1);
+    assert_eq!(runs_after(&|world| drop(world.append(of_k(2), vec![run(1), step_failed(), ran(1, "1")]))), 2);
 }
 
 #[test]
