@@ -42,6 +42,11 @@ impl<'a> PlanContext<'a> {
         self.state(node) == NodeState::Active && self.is_alive(node)
     }
 
+    /// Returns whether the node may still exit because of its stored types, so that no group may come to need it.
+    pub(crate) fn awaits_admission(&self, node: NodeId) -> bool {
+        self.seen.alive.get(&node).is_some_and(|liveness| liveness.awaits_admission)
+    }
+
     pub(crate) fn zone(&self, node: NodeId) -> &'a str {
         self.wanted.nodes.get(&node).map_or("", |row| row.zone())
     }

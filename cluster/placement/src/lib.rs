@@ -26,6 +26,8 @@
 //! Meta is wanted on every node that is not removed. The largest odd number of wanted replicas votes, up to the
 //! replication factor, or five for meta. Two nodes therefore hold one voter and one learner.
 //!
+//! A node whose stored types are not accepted yet gains no partition and no vote.
+//!
 //! # Guarantees
 //!
 //! The planner skips a group that has no known leader, is changing members or lacks a reachable majority. No change

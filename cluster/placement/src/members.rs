@@ -76,7 +76,7 @@ pub(crate) fn step(
         let goes = here.min_by_key(|voter| (**voter == leader, **voter));
         goal = group.voters.iter().copied().filter(|voter| Some(voter) != goes).collect();
     }
-    let ready = |replica: &ReplicaId| group.voters.contains(replica) || cx.is_caught_up(group, *replica);
+    let ready = |replica: &ReplicaId| group.voters.contains(replica) || is_fit_to_vote(cx, group, *replica);
     if goal.is_empty() || !goal.iter().all(ready) || !cx.has_quorum(group, &goal) {
         if followers != group.learners {
             return MembershipStep::Change { voters: group.voters.clone(), learners: followers };
@@ -132,7 +132,8 @@ fn voters(
 ) -> BTreeSet<ReplicaId> {
     let most = voters_wanted(cx.wanted, partition, wanted.len());
     let votes = |replica: &ReplicaId| group.voters.contains(replica);
-    let can = |replica: &&ReplicaId| votes(replica) || (cx.is_usable(replica.node) && cx.is_alive(replica.node));
+    let is_candidate = |node| cx.is_usable(node) && cx.is_alive(node) && !cx.awaits_admission(node);
+    let can = |replica: &&ReplicaId| votes(replica) || is_candidate(replica.node);
     // Do not reduce the number of voters because a successor is unreachable.
     let number = most.min(odd(wanted.iter().filter(can).count()).max(group.voters.len() | 1));
     let mut chosen: BTreeSet<ReplicaId> = BTreeSet::new();
@@ -141,13 +142,18 @@ fn voters(
         let best = wanted.iter().filter(|replica| !chosen.contains(replica)).min_by_key(|replica| {
             let crowd = in_zone(cx, &nodes, replica.node);
             let ready = cx.is_caught_up(group, **replica);
-            let can_vote = votes(replica) || ready;
+            let can_vote = votes(replica) || is_fit_to_vote(cx, group, **replica);
             (!cx.is_usable(replica.node), !can_vote, crowd, !votes(replica), !ready, **replica != leader, **replica)
         });
         let Some(best) = best else { break };
         chosen.insert(*best);
     }
     chosen
+}
+
+/// Returns whether a learner may become a voter now.
+fn is_fit_to_vote(cx: &PlanContext<'_>, group: &GroupSeen, replica: ReplicaId) -> bool {
+    cx.is_caught_up(group, replica) && !cx.awaits_admission(replica.node)
 }
 
 /// Returns the number of voters that `partition` has once it has settled on a cluster of `nodes`.

@@ -22,7 +22,8 @@ pub fn plan(wanted: &Wanted, seen: &Seen, limits: &PlanLimits) -> Vec<Action> {
     actions.extend(place(&cx, &mut busy));
     let settled = change_members(&cx, &mut busy, &mut leads, &mut actions);
     actions.extend(leaders::transfers(&cx, &busy, &mut leads));
-    let all_there = || wanted.nodes.keys().all(|node| cx.state(*node) != NodeState::Active || cx.is_alive(*node));
+    let is_there = |node| cx.is_alive(node) && !cx.awaits_admission(node);
+    let all_there = || wanted.nodes.keys().all(|node| cx.state(*node) != NodeState::Active || is_there(*node));
     if actions.is_empty() && settled && all_there() {
         for (partition, nodes) in spread::improvements(&cx) {
             actions.push(placed(partition, &wanted.placements[&partition], &nodes));

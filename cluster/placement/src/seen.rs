@@ -18,6 +18,7 @@ pub struct Seen {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent facts")]
 pub struct Liveness {
     pub alive: bool,
     /// Milliseconds since the last contact, capped at the time for which the observer has been listening.
@@ -30,6 +31,8 @@ pub struct Liveness {
     pub build: u64,
     /// Whether it is stopping, or has just stopped or restarted. The next node may follow.
     pub in_rollout: bool,
+    /// Whether the cluster has yet to accept its stored types. A refusal ends the node.
+    pub awaits_admission: bool,
 }
 
 /// A leader's report about its group. If several replicas claim leadership, the highest term wins.

@@ -41,7 +41,8 @@ pub(crate) fn nodes(
     }
     while nodes.len() < number {
         let fresh = cx.wanted.nodes.keys().copied().filter(|node| {
-            cx.is_open(*node) && !holders.contains(node) && !nodes.contains(node) && !is_only_voter(group, *node)
+            let is_new = !holders.contains(node) && !nodes.contains(node) && !is_only_voter(group, *node);
+            is_new && cx.is_open(*node) && !cx.awaits_admission(*node)
         });
         // Avoid nodes that still hold an old member, because it would have to leave first.
         let best =

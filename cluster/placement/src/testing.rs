@@ -46,6 +46,7 @@ pub(crate) struct ModelCluster {
     /// Milliseconds of silence per node; 0 means alive.
     pub(crate) silent: BTreeMap<NodeId, u64>,
     pub(crate) slow: BTreeSet<NodeId>,
+    pub(crate) unadmitted: BTreeSet<NodeId>,
     pub(crate) drivers: BTreeMap<NodeId, usize>,
     pub(crate) limits: PlanLimits,
     /// Replicas that joined since the beginning.
@@ -69,6 +70,7 @@ impl ModelCluster {
             groups,
             silent,
             slow: BTreeSet::new(),
+            unadmitted: BTreeSet::new(),
             drivers: BTreeMap::new(),
             limits,
             joined,
@@ -178,7 +180,9 @@ impl ModelCluster {
         let liveness = |(node, silent): (&NodeId, &u64)| {
             let slow = self.slow.contains(node);
             let drivers = self.drivers.get(node).copied().unwrap_or_default();
-            (*node, Liveness { alive: *silent == 0, silent_ms: *silent, slow, drivers, ..Liveness::default() })
+            let alive = *silent == 0;
+            let awaits_admission = self.unadmitted.contains(node);
+            (*node, Liveness { alive, silent_ms: *silent, slow, drivers, awaits_admission, ..Liveness::default() })
         };
         let groups = self.groups.iter().map(|(partition, group)| {
             let replicas = group.voters.iter().chain(&group.learners).filter(|replica| Some(**replica) != group.leader);

@@ -190,6 +190,9 @@ pub struct NodeStatus {
     /// The age of its process; `None` in its first process.
     #[prost(uint64, optional, tag = "81")]
     pub since_restart_ms: Option<u64>,
+    /// Whether the cluster has yet to accept the stored types of its build.
+    #[prost(bool, tag = "82")]
+    pub awaits_admission: bool,
 }
 
 /// The part of a node's status that describes one replica.

@@ -199,6 +199,7 @@ impl Peers {
             since_restart_ms: self.cluster.since_restart().map(Millis::of),
             awaits_steps: self.cluster.awaits_steps(),
             is_leaving: self.cluster.is_leaving(),
+            awaits_admission: containment.holds().awaits_admission(),
             has_just_restarted: self.cluster.has_just_restarted(),
             links: Some(self.cluster.review_links()),
         };

@@ -182,7 +182,8 @@ impl LivenessTracker {
             let build = report.get(node).map_or(0, |report| report.status.handlers_build);
             let is_deploying = |report: &LastStatus| report.status.stopping || report.status.has_just_restarted;
             let in_rollout = report.get(node).is_some_and(is_deploying) && silent < ROLLOUT_SILENCE_MAX;
-            seen.alive.insert(*node, Liveness { alive, silent_ms, slow, drivers, build, in_rollout });
+            let awaits_admission = report.get(node).is_some_and(|report| report.status.awaits_admission);
+            seen.alive.insert(*node, Liveness { alive, silent_ms, slow, drivers, build, in_rollout, awaits_admission });
         }
         for (node, report) in &report {
             if seen.alive.get(node).is_some_and(|of| of.alive) {

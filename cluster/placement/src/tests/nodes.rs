@@ -16,6 +16,26 @@ fn single_node_has_empty_plan() {
 }
 
 #[test]
+fn joining_nodes_that_may_be_refused_get_no_vote_and_no_partition() {
+    for (nodes, voters) in [(1, vec![1]), (3, vec![1, 2, 3])] {
+        let mut world = ModelCluster::settled(4, nodes);
+        let joiners = [nodes + 1, nodes + 2];
+        for joiner in joiners {
+            world.join(joiner, "");
+            world.unadmitted.insert(NodeId(joiner));
+        }
+        world.settle();
+        assert_eq!(members(&world, META), (voters.clone(), joiners.to_vec()), "the comparison needs the meta tables");
+        assert_eq!(loads(&world).into_keys().collect::<Vec<_>>(), voters);
+
+        world.unadmitted.clear();
+        world.settle();
+        assert_eq!(members(&world, META), ((1..=nodes + 2).collect(), vec![]));
+        assert!(joiners.iter().all(|joiner| loads(&world).contains_key(joiner)));
+    }
+}
+
+#[test]
 fn joining_nodes_receive_replicas() {
     let mut world = ModelCluster::new(4);
     world.join(2, "");
