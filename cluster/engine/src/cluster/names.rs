@@ -7,6 +7,7 @@ use abide_api::Role;
 use abide_host::peer_rules::{CallerRule, CallerRules, RequiredRight, RuleSubject};
 use abide_model::id::PartitionKey;
 use abide_sdk::Registry;
+use abide_sdk::host::Executable;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
@@ -33,20 +34,34 @@ pub enum CodeName<'a> {
     },
     /// Any `authorize` function.
     AnyAuthorize,
+    /// A handler that receives credentials, by its stored names.
+    HeaderReader {
+        service: &'a str,
+        handler: &'a str,
+    },
 }
 
 impl CodeName<'_> {
     /// Returns the number that stands for the name in status reports, which are frequent and must stay small.
-    pub(crate) fn hash(self) -> u64 {
+    #[must_use]
+    pub fn hash(self) -> u64 {
         let text = match self {
             Self::Service(service) => format!("service\0{service}"),
             Self::Handler { service, handler } => format!("handler\0{service}\0{handler}"),
             Self::Schedule(name) => format!("schedule\0{name}"),
             Self::Authorize { service, handler } => format!("authorize\0{service}\0{handler}"),
             Self::AnyAuthorize => "authorize".to_owned(),
+            Self::HeaderReader { service, handler } => format!("headers\0{service}\0{handler}"),
         };
         PartitionKey::of(&text).0
     }
+}
+
+/// Returns whether the handler at index `number` may read a header, or asks for credentials itself.
+#[must_use]
+pub fn uses_secrets(code: &dyn Executable, number: usize) -> bool {
+    let asked = code.descriptor().handlers[number].options.credentials;
+    code.may_read_headers(number) || asked.is_some_and(|names| !names.is_empty())
 }
 
 /// The names that this node's program defines.
@@ -75,6 +90,11 @@ impl OwnNames {
                 self.add(CodeName::Service(service));
                 for handler in descriptor.handlers.iter().flat_map(|handler| handler.names()) {
                     self.add(CodeName::Handler { service, handler });
+                }
+            }
+            for (number, handler) in descriptor.handlers.iter().enumerate() {
+                if uses_secrets(&**code, number) {
+                    self.add(CodeName::HeaderReader { service: &descriptor.name, handler: &handler.name });
                 }
             }
             // The current version also decides for the handlers of kept ones.
@@ -191,6 +211,15 @@ impl Cluster {
     pub(crate) fn declares_schedule(&self, name: &str) -> bool {
         let name = CodeName::Schedule(name);
         self.own_names().contains(name) || self.peer_programs().define(name)
+    }
+
+    /// Returns whether another running node reports the name with this [hash](CodeName::hash). It copies no report, so a
+    /// request may call it.
+    #[must_use]
+    pub fn is_defined_elsewhere(&self, hash: u64) -> bool {
+        self.all_statuses().iter().any(|(node, report)| {
+            *node != self.node() && report.status.names.binary_search(&hash).is_ok() && report.is_alive(Instant::now())
+        })
     }
 
     /// Returns whether another running node defines `name`, and this node does not.

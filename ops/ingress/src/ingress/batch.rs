@@ -187,7 +187,8 @@ impl<'a> BatchAdmission<'a> {
             return headers.clone();
         }
         let RoutedRequest { head, caller, .. } = self.routed;
-        let mut headers = headers::for_handlers(head, &[handler], self.state.credentials, caller.identity());
+        let cluster = self.state.engine.cluster();
+        let mut headers = headers::for_handlers(head, &[handler], self.state.credentials, caller.identity(), cluster);
         // The length is that of the whole batch.
         headers.retain(|header| header.key != header::CONTENT_LENGTH.as_str());
         self.state.authenticator.mask_secrets(&head.headers, &mut headers);

@@ -17,6 +17,7 @@ use abide_sdk::service::{Kind, Media, Payload};
 use http::HeaderValue;
 
 use abide_engine::activity::Activity;
+use abide_engine::cluster::{CodeName, uses_secrets};
 use abide_engine::engine::is_watchable_turn;
 use abide_engine::metrics::{HandlerMetrics, UNKNOWN};
 use abide_engine::request::anonymous;
@@ -125,6 +126,8 @@ pub(super) struct PublicHandler {
     pub(super) credentials: &'static [&'static str],
     /// Whether the handler may read a header, or asks for credentials itself.
     pub(super) uses_secrets: bool,
+    /// The hash by which another node reports that the handler uses secrets in its build.
+    pub(super) header_reader: u64,
     /// Whether this is a workflow's `run` handler.
     pub(super) run: bool,
     pub(super) metrics: HandlerMetrics,
@@ -243,8 +246,8 @@ impl ServiceEntry {
                 priority_warning: Once::new(),
                 argument_warning: Once::new(),
                 credentials: options.credentials.unwrap_or(&PASSED_BY_DEFAULT),
-                uses_secrets: code.may_read_headers(number)
-                    || handler.options.credentials.is_some_and(|own| !own.is_empty()),
+                uses_secrets: uses_secrets(code, number),
+                header_reader: CodeName::HeaderReader { service: &descriptor.name, handler: &handler.name }.hash(),
                 run: handler.access == Access::Workflow,
                 metrics: HandlerMetrics::with_rejections(&descriptor.name, &handler.name, activity),
             };

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | connection and idempotency headers | do not get it |
 //! | `authorization`, `proxy-authorization`, `cookie` | get those in [`Options::credentials`], unless `ingress.credentials` is off |
-//! | those three, and the known tokens of proxies | do not get them if they read no header |
+//! | those three, and the known tokens of proxies | do not get them if they read no header, in the build of any running node |
 //! | `authorization` and the web UI's cookies, from a verified caller | get the caller's name instead |
 //! | `x-abide-read` | get it: the caller chooses how stale a read may be |
 //! | `x-abide-priority` | get it when they let requests choose ([`Options::request_priority`]); for others it is dropped, with a warning |
@@ -17,7 +17,7 @@
 
 use abide_api::Identity;
 use abide_model::command::Priority;
-use abide_model::protocol::credentials::{is_credential, is_secret, mask};
+use abide_model::protocol::credentials::{is_credential, is_secret, mask, masked};
 use abide_model::protocol::{Failure, Header, caller};
 use abide_model::scope_rule;
 use abide_sdk::service::CREDENTIALS;
@@ -28,6 +28,7 @@ use http::request::Parts;
 
 use super::directory::PublicHandler;
 use super::request::IDEMPOTENCY_KEY;
+use abide_engine::cluster::Cluster;
 use abide_engine::request::{Freshness, permission};
 
 const IDEMPOTENCY_EXPIRES: HeaderName = HeaderName::from_static("idempotency-expires");
@@ -42,6 +43,7 @@ pub(super) fn for_handlers(
     handlers: &[&PublicHandler],
     credentials: bool,
     identity: Option<&Identity>,
+    cluster: &Cluster,
 ) -> Vec<Header> {
     let mut headers = Vec::with_capacity(head.headers.len() + 1);
     let path = head.uri.path_and_query().map_or("", |path| path.as_str());
@@ -59,7 +61,7 @@ pub(super) fn for_handlers(
             headers.extend(value.map(|value| Header { key: name.as_str().to_owned(), value }));
         }
     }
-    if !handlers.iter().any(|handler| handler.uses_secrets) {
+    if has_unused_secrets(&headers, handlers, cluster) {
         headers.retain(|header| !is_secret(&header.key));
         // A URL may hold a token too.
         mask(&mut headers);
@@ -68,6 +70,16 @@ pub(super) fn for_handlers(
         permission::add_caller(&mut headers, identity);
     }
     headers
+}
+
+/// Returns whether `headers` have a secret that none of `handlers` can read.
+fn has_unused_secrets(headers: &[Header], handlers: &[&PublicHandler], cluster: &Cluster) -> bool {
+    if handlers.iter().any(|handler| handler.uses_secrets) {
+        return false;
+    }
+    let has_secret = headers.iter().any(|header| masked(header) != header.value);
+    // During a deploy, the build of another node may run the request.
+    has_secret && !handlers.iter().any(|handler| cluster.is_defined_elsewhere(handler.header_reader))
 }
 
 /// Leaves only the path in the header that has the request's path and query.
@@ -158,10 +170,11 @@ mod tests {
             argument_warning: std::sync::Once::new(),
             credentials,
             uses_secrets,
+            header_reader: 0,
             run: false,
             metrics,
         };
-        for_handlers(&head, &[&handler], true, None)
+        for_handlers(&head, &[&handler], true, None, &Cluster::new(abide_model::id::NodeId(1)))
             .iter()
             .map(|header| format!("{}: {}", header.key, header.value))
             .collect()

@@ -115,7 +115,7 @@ impl IngressState {
             key: path.key.map(|key| key.into_owned()),
             idempotency_key,
             execute_at: self.start_time(head.uri.query().unwrap_or_default(), send)?,
-            headers: headers::for_handlers(head, &[handler], credentials, caller.identity()),
+            headers: headers::for_handlers(head, &[handler], credentials, caller.identity(), self.engine.cluster()),
             // The body is read last, so that an invalid head is refused first.
             input: if is_read_of_deployment {
                 Box::pin(self.read_json(head, body)).await?

@@ -83,7 +83,8 @@ impl IngressState {
 
         // The parts share one list of headers, so a credential is dropped unless all of them take it.
         let handlers: Vec<_> = parts.iter().map(|part| part.handler).collect();
-        let mut headers = headers::for_handlers(head, &handlers, self.credentials, caller.identity());
+        let cluster = self.engine.cluster();
+        let mut headers = headers::for_handlers(head, &handlers, self.credentials, caller.identity(), cluster);
         self.authenticator.mask_secrets(&head.headers, &mut headers);
         headers.extend(path.scope.map(Scope::header));
         let requests: Vec<_> = parts.into_iter().map(|part| part.request).collect();

@@ -1,5 +1,8 @@
 //! A request stores its credentials only for a handler that may read them.
 
+use abide_engine::cluster::CodeName;
+use abide_engine::cluster::wire::NodeStatus;
+use abide_model::id::NodeId;
 use abide_model::protocol::{Code, Input, RawMessage};
 use abide_sdk::Registry;
 use abide_sdk::prelude::*;
@@ -61,25 +64,54 @@ async fn start() -> TestIngress {
     TestIngress::serve(node, Arc::default(), &config::Config::default(), settings(), Duration::ZERO)
 }
 
+/// Sends a request with [`HEADERS`], and returns the names of those in its journal.
+async fn stored_headers(ingress: &TestIngress, handler: &str) -> Vec<&'static str> {
+    let sent = request(ingress.addr, &format!("POST /Kiosk/k/{handler}/send"), &HEADERS, "").await.json();
+    let id: InvocationId = sent["invocationId"].as_str().unwrap().parse().unwrap();
+
+    let mut flow = ingress.node.engine.inspection().recording(id).await.unwrap().unwrap();
+    let input = RawMessage { code: Code::INPUT, payload: flow.journal.remove(0).payload.0.into() };
+    let stored = input.decode::<Input>().unwrap().headers;
+    let is_stored = |name: &&str| stored.iter().any(|header| header.key == *name);
+    HEADERS[1..].iter().map(|(name, _)| *name).filter(is_stored).collect()
+}
+
 #[tokio::test]
 async fn flow_that_reads_no_header_stores_no_secret() {
     let ingress = start().await;
-    let engine = &ingress.node.engine;
     for (handler, expected) in [
         ("waits", &["x-color"][..]),
         ("reads", &["cookie", "authorization", "x-api-key", "x-color"]),
         ("asks", &["cookie", "x-api-key", "x-color"]),
     ] {
-        let sent = request(ingress.addr, &format!("POST /Kiosk/k/{handler}/send"), &HEADERS, "").await.json();
-        let id: InvocationId = sent["invocationId"].as_str().unwrap().parse().unwrap();
-
-        let mut flow = engine.inspection().recording(id).await.unwrap().unwrap();
-        let input = RawMessage { code: Code::INPUT, payload: flow.journal.remove(0).payload.0.into() };
-        let stored = input.decode::<Input>().unwrap().headers;
-        let is_stored = |name: &&str| stored.iter().any(|header| header.key == *name);
-        let names: Vec<_> = HEADERS[1..].iter().map(|(name, _)| *name).filter(is_stored).collect();
-        assert_eq!(names, expected, "{handler}");
+        assert_eq!(stored_headers(&ingress, handler).await, expected, "{handler}");
     }
+}
+
+#[tokio::test]
+async fn flow_that_reads_headers_only_in_the_build_of_another_node_keeps_its_cookie() {
+    let ingress = start().await;
+    let cluster = ingress.node.engine.cluster();
+    let reader = |handler| CodeName::HeaderReader { service: "Kiosk", handler }.hash();
+    let own_names = loop {
+        match cluster.statuses().get(&cluster.node()) {
+            Some(own) => break own.status.names.clone(),
+            None => tokio::time::sleep(Duration::from_millis(5)).await,
+        }
+    };
+    assert_eq!(["reads", "asks", "waits"].map(|handler| own_names.contains(&reader(handler))), [true, true, false]);
+
+    cluster.record_status(NodeId(9), NodeStatus { names: own_names, ..NodeStatus::default() });
+    assert_eq!(stored_headers(&ingress, "waits").await, ["x-color"]);
+
+    // A report expires, so a pause of this process needs another try.
+    for _ in 0..10 {
+        cluster.record_status(NodeId(9), NodeStatus { names: vec![reader("waits")], ..NodeStatus::default() });
+        if stored_headers(&ingress, "waits").await.contains(&"cookie") {
+            return;
+        }
+    }
+    panic!("the other build would find no cookie");
 }
 
 #[tokio::test]
