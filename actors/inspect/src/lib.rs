@@ -8,6 +8,7 @@
 mod backlog;
 mod blocked;
 mod cancelled;
+mod causes;
 mod deadlocks;
 mod duplicates;
 mod entries;
@@ -43,6 +44,7 @@ use abide_model::view::{RawView, ReadError, RowKey, View as _};
 
 pub use backlog::due_invocations;
 pub use blocked::{Blocked, HOLDERS_MAX, Reading, Waiter, latest_grant, long_suspended, read_waiter};
+pub use causes::{lacks_cause, marked_message, without_cause};
 pub use deadlocks::{Deadlock, WaitGraph};
 pub use duplicates::{SharedValues, shared_values};
 pub use entries::{EntryPage, collection, entries, entry_range, unconverted_entries};

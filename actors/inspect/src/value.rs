@@ -5,6 +5,8 @@ use abide_model::protocol;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+use crate::causes::marked_message;
+
 /// Maximum bytes of a value to display.
 pub(crate) const SHOWN_BYTES_MAX: usize = 16 << 10;
 
@@ -23,9 +25,10 @@ pub fn content(bytes: &[u8]) -> Content {
 pub fn failure(failure: &protocol::Failure) -> Failure {
     let (place, facts): (Vec<_>, Vec<_>) =
         failure.metadata.iter().partition(|fact| fact.key == protocol::PLACE_METADATA);
+    let message = marked_message(failure);
     let message = match place.first() {
-        Some(place) => format!("{} (at {})", failure.message, place.value),
-        None => failure.message.clone(),
+        Some(place) => format!("{message} (at {})", place.value),
+        None => message.into_owned(),
     };
     let metadata = facts.into_iter().map(|fact| (fact.key.clone(), fact.value.clone())).collect();
     Failure { code: failure.code, message, metadata }
@@ -39,6 +42,19 @@ pub(crate) fn text(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn deployments_error_without_its_mark_gets_one() {
+        for (stored, fact, shown) in [
+            ("secret", ("stacktrace", "at pay"), "the deployment reported: secret"),
+            ("secret", ("at", "command 2, Run"), "the deployment reported: secret (at command 2, Run)"),
+            ("the deployment reported: secret", ("stacktrace", "at pay"), "the deployment reported: secret"),
+            ("closed", ("at", "noon"), "closed (at noon)"),
+        ] {
+            let metadata = vec![protocol::Metadata { key: fact.0.into(), value: fact.1.into() }];
+            assert_eq!(failure(&protocol::Failure { code: 500, message: stored.into(), metadata }).message, shown);
+        }
+    }
 
     #[test]
     fn long_values_are_cut_between_characters() {

@@ -1,6 +1,6 @@
 //! Lists and describes invocations.
 
-use abide_api::{Invocation, Invocations, Journal, Sort, Time};
+use abide_api::{Invocation, Invocations, Journal, RecordedEntry, Sort, Time};
 use abide_engine::engine::Engine;
 use abide_inspect::{Cursor, SortCursor};
 use abide_model::protocol::Input;
@@ -114,11 +114,22 @@ async fn record(
     let Some(mut recording) = engine.inspection().recording(id).await? else {
         return Err(AdminError::not_found(format!("there is no unfinished flow with the id '{id}'")));
     };
-    if !may_read_secrets(&operator)
-        && let Some(input) = recording.journal.first_mut()
+    if !may_read_secrets(&operator) {
+        withhold_secrets(&mut recording.journal);
+    }
+    Ok(answer::json(&recording))
+}
+
+/// Removes the secret of the flow's random numbers, and the causes of its failures.
+fn withhold_secrets(journal: &mut [RecordedEntry]) {
+    if let Some(input) = journal.first_mut()
         && let Some(payload) = Input::withhold_secret(&input.payload.0)
     {
         input.payload.0 = payload;
     }
-    Ok(answer::json(&recording))
+    for entry in journal {
+        if let Some(payload) = abide_inspect::without_cause(entry.code, &entry.payload.0) {
+            entry.payload.0 = payload.into();
+        }
+    }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use abide_api::{ROUTES, Role};
 use abide_sql::ColumnType::{self, Bool, I64, Text, TextList, Time, U32, U64};
-use abide_sql::{Cell, Scan, SqlColumn, Table};
+use abide_sql::{Cell, Scan, Table};
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -107,7 +107,7 @@ const TABLES: &[ListTable] = &[
 
 pub(super) fn tables(source: &Arc<TableSource>) -> impl Iterator<Item = Table> {
     TABLES.iter().map(|list| {
-        let columns = list.columns().map(|(name, _, kind)| SqlColumn::new(name, kind)).collect();
+        let columns = list.columns().map(|(name, _, kind)| source.column(name, kind)).collect();
         let shared = Arc::clone(source);
         let mut table = Table::new(list.name, columns, move |scan| list.read(&shared, scan));
         let role =

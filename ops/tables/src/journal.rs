@@ -65,9 +65,13 @@ fn read(source: &TableSource, scan: &mut Scan) -> ScanResult {
     let appended_at = scan.domain("appended_at");
     let needs_json = scan.uses(&["entry_json", "entry_lite_json"]);
     let needs_callee = needs_json || scan.uses(&["invoked_id"]);
-    visit_entries(source, scan, |scan, view, journal, (id, index), row| {
+    let conceals_causes = source.conceals_causes();
+    visit_entries(source, scan, |scan, view, journal, (id, index), mut row| {
         if !appended_at.allows_time(row.appended_at) {
             return Ok(());
+        }
+        if conceals_causes && let Some(payload) = abide_inspect::without_cause(row.code, &row.payload) {
+            row.payload = payload;
         }
         let entry = abide_inspect::entry(index, &row);
         let callee = if needs_callee { callee(view, journal, &entry)? } else { None };

@@ -24,8 +24,8 @@ use tokio::runtime::Handle;
 const LOOKUPS_MAX: usize = 50_000;
 /// Pointers that a scan of results skips between two checks of its pace.
 const PACE_POINTERS: u64 = 1_024;
-/// The columns that hold a [`failure_cell`].
-const FAILURE_COLUMNS: &[&str] = &["completion_failure", "failure", "last_failure"];
+/// The columns that quote a failure.
+const FAILURE_COLUMNS: &[&str] = &["completion_failure", "failure", "last_failure", "last_fault"];
 
 /// The name and type of a column, and its value in a row of type `R`.
 pub(super) type ColumnSpec<R> = (&'static str, ColumnType, for<'a> fn(&'a R) -> Cell<'a>);
@@ -50,6 +50,16 @@ impl TableSource {
         self.identity.as_ref().filter(|identity| !identity.role.includes(role)).map(|_| role.as_str())
     }
 
+    pub(super) fn conceals_causes(&self) -> bool {
+        self.identity.as_ref().is_some_and(|identity| !identity.has_role(Role::Operate))
+    }
+
+    /// Creates a column that shows the causes of failures only to the role `operate`.
+    pub(super) fn column(&self, name: &str, kind: ColumnType) -> SqlColumn {
+        let is_concealed = self.conceals_causes() && FAILURE_COLUMNS.contains(&name);
+        SqlColumn { conceal: if is_concealed { Some(conceal) } else { None }, ..SqlColumn::new(name, kind) }
+    }
+
     /// Creates a table. The columns in `payloads` need the role `read`.
     pub(super) fn table<R>(
         self: &Arc<Self>,
@@ -58,11 +68,9 @@ impl TableSource {
         payloads: &[&str],
         read: impl Fn(&Self, &mut Scan) -> ScanResult + Send + Sync + 'static,
     ) -> Table {
-        let conceals_causes = self.identity.as_ref().is_some_and(|identity| !identity.has_role(Role::Operate));
         let columns = columns.iter().map(|(name, kind, _)| SqlColumn {
-            conceal: if conceals_causes && FAILURE_COLUMNS.contains(name) { Some(conceal) } else { None },
             missing_role: self.missing(Role::Read).filter(|_| payloads.contains(name)),
-            ..SqlColumn::new(*name, *kind)
+            ..self.column(name, *kind)
         });
         let source = Arc::clone(self);
         Table::new(name, columns.collect(), move |scan| read(&source, scan))

@@ -185,6 +185,45 @@ async fn view_role_neither_reads_nor_finds_a_cause() {
 }
 
 #[tokio::test]
+async fn read_role_finds_no_cause_in_journals_or_schedules() {
+    let program = Program::new(&e2e::program::link(BANK, "customers")).env("ABIDE_AUTH__REQUIRED", "true");
+    let process = program.start();
+    let first =
+        wait::until("the first token exists", || async { std::fs::read_to_string(program.data().join("admin-token")) })
+            .await;
+    let with = |request: Sent, token: &str| request.header("authorization", format!("Bearer {}", token.trim()));
+    let create = process.admin.json("/tokens", json!({ "name": "reader", "role": "read" }));
+    let read = with(create, &first).expect().await.field("token");
+
+    let input = "handler panicked: PASSWORD";
+    let schedule = json!({ "every": "1d", "service": "Customer", "key": "a", "handler": "relay", "input": input });
+    let put = process.admin.request(hyper::Method::PUT, "/schedules/s").body(schedule.to_string());
+    with(put, &first).ok::<Value>().await;
+    with(process.admin.request(hyper::Method::PATCH, "/schedules/s/trigger"), &first).ok::<Value>().await;
+
+    let failures = "sys_journal WHERE entry_type IN ('Notification: Call', 'Command: Output') AND";
+    let mut exposed = Vec::new();
+    for (source, rows) in [
+        ("schedules WHERE last_fault LIKE '%PASSWORD%'".to_owned(), 1),
+        (format!("{failures} entry_json LIKE '%PASSWORD%'"), 2),
+        (format!("{failures} encode(raw, 'hex') LIKE '%50415353574f5244%'"), 2),
+    ] {
+        let text = format!("SELECT count(*) FROM {source}");
+        let count = async |token: &str| with(query(&process.admin, &text), token).expect().await.field("rows");
+        wait::until(&text, || async {
+            let found = count(&first).await;
+            if found == json!([[rows]]) { Ok(()) } else { Err(found) }
+        })
+        .await;
+        if count(read.as_str().unwrap()).await != json!([[0]]) {
+            exposed.push(source);
+        }
+    }
+    assert!(exposed.is_empty(), "{exposed:#?}");
+    process.stop();
+}
+
+#[tokio::test]
 async fn view_role_reads_no_payloads() {
     let program = Program::new(BANK).env("ABIDE_AUTH__REQUIRED", "true");
     let process = program.start();

@@ -14,6 +14,9 @@ use abide_sdk::host::{Attempt, AttemptStart, Clock, Executable};
 /// The reason why a flow does not replay from a journal without its random secret.
 pub(crate) const WITHHELD_NUMBERS: &str =
     "the flow depends on `cx.random`, and only the role `operate` may read the secret of those numbers";
+/// The reason why a flow does not replay from a journal without the causes of its failures.
+pub(crate) const WITHHELD_CAUSES: &str =
+    "the flow may depend on the text of a panic or of a step's error, which only the role `operate` may read";
 
 struct StoppedClock(Millis);
 

@@ -4,6 +4,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use abide_api::Recording;
+use abide_inspect::lacks_cause;
 use abide_model::id::Millis;
 use abide_sdk::Registry;
 
@@ -70,8 +71,12 @@ fn one(registry: &Registry, recording: &Recording) -> Result<(), String> {
     let code = replay::code(registry, recording)?;
     let run = || {
         let report = replay::attempt(&code, recording, Millis(0))?.rehearse_report();
-        let reason = |message| if report.has_wrong_numbers { replay::WITHHELD_NUMBERS.to_owned() } else { message };
-        report.result.map_err(|failure| reason(failure.message))
+        let Err(failure) = report.result else { return Ok(()) };
+        if report.has_wrong_numbers {
+            return Err(replay::WITHHELD_NUMBERS.to_owned());
+        }
+        let lacks_causes = recording.journal.iter().any(|entry| lacks_cause(entry.code, &entry.payload.0));
+        Err(if lacks_causes { replay::WITHHELD_CAUSES.to_owned() } else { failure.message })
     };
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err("the code panicked".to_owned()))
 }

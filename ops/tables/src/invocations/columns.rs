@@ -1,6 +1,7 @@
 //! The columns of `sys_invocation` and `sys_invocation_status`. Those without a counterpart in Abide are always null.
 
 use abide_api::NATIVE_DEPLOYMENT;
+use abide_inspect::marked_message;
 use abide_model::command::{Outcome, OutcomeKind, Target};
 use abide_model::id::InvocationId;
 use abide_model::protocol::{CODE_METADATA, Failure};
@@ -86,7 +87,9 @@ const ATTEMPTS: &[ColumnSpec<InvocationRecord>] = &[
     ("next_retry_at", Time, |it| if let Some(Status::BackingOff(at)) = it.row.status { at.into() } else { Cell::Null }),
     ("last_attempt_deployment_id", Text, |it| it.attempted(it.deployment_id())),
     ("last_attempt_server", Text, |it| it.attempted(it.deployment.as_ref().map(|facts| non_empty(&facts.sdk)))),
-    ("last_failure", Text, |it| failure_cell(it.row.last_failure.as_ref())),
+    ("last_failure", Text, |it| {
+        it.row.last_failure.as_ref().map(|last| format!("[{}] {}", last.code, marked_message(last))).into()
+    }),
     ("last_failure_error_code", Text, |it| {
         it.row.last_failure.as_ref().and_then(|last| last.fact(CODE_METADATA)).into()
     }),

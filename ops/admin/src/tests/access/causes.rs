@@ -1,5 +1,8 @@
 //! Only the role `operate` reads the text of a panic or of a step's error.
 
+use abide_api::Recording;
+use abide_engine::testing::rehearse;
+use abide_model::protocol::Code;
 use abide_sdk::Registry;
 use abide_sdk::prelude::*;
 
@@ -24,13 +27,43 @@ impl Atlas {
         cx.run("connect", || async { Err(StepError::retryable(SECRET)) }).await
     }
 
+    async fn recover(&mut self, cx: &mut Flow, reads_text: bool) -> Result<(), Terminal> {
+        let connecting = cx.run("connect", || async { Err::<(), _>(StepError::retryable(SECRET)) });
+        let error = connecting.retry(RetryPolicy::attempts(1)).await.unwrap_err();
+        let is_database = reads_text && error.to_string().contains("database");
+        cx.run(if is_database { "use the replica" } else { "give up" }, || async { Ok(()) }).await?;
+        cx.signal("go").await
+    }
+
     fn write(&mut self, _cx: &mut Turn, note: String) {
         self.note = note;
     }
 }
 
+fn registry() -> Registry {
+    Registry::builder().bind::<Atlas>().build()
+}
+
 async fn start() -> SecuredApi {
-    SecuredApi::with(Registry::builder().bind::<Atlas>().build()).await
+    SecuredApi::with(registry()).await
+}
+
+/// Starts a flow that survives the failure of a step, and waits until its next step is in the journal.
+async fn recover(api: &SecuredApi, reads_text: bool) -> InvocationId {
+    let text = reads_text.to_string();
+    let request = InvokeRequest { key: Some(text.clone()), input: text.into(), ..request("recover") };
+    let id = api.0.engine.send(request).await.unwrap().invocation;
+    loop {
+        let flow = api.0.engine.inspection().recording(id).await.unwrap().unwrap();
+        if flow.journal.iter().filter(|entry| entry.code == u32::from(Code::RUN_DONE.0)).count() == 2 {
+            return id;
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+fn has_secret(bytes: &[u8]) -> bool {
+    String::from_utf8_lossy(bytes).contains(SECRET)
 }
 
 fn request(handler: &str) -> InvokeRequest {
@@ -87,6 +120,25 @@ async fn cause_in_any_report_reaches_only_operators() {
         for query in ["error%3DPASSWORD", "error%3DPASSWORD&sort=newest", "search%3DPASSWORD&sort=newest"] {
             let (_, page) = api.send(&token, &format!("GET /invocations?filter={query}"), &Value::Null).await;
             assert_eq!(page["invocations"] != json!([]), is_operator, "{role}, {query}: {page}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recording_for_a_reader_lacks_the_cause_and_replays_unless_the_flow_reads_it() {
+    let api = start().await;
+    for reads_text in [false, true] {
+        let id = recover(&api, reads_text).await;
+        for (role, is_operator) in [("read", false), ("operate", true)] {
+            let token = api.token(&format!("{role}-{reads_text}"), role, "1h").await;
+            let (_, document) = api.send(&token, &format!("GET /invocations/{id}/recording"), &Value::Null).await;
+            let recording: Recording = serde_json::from_value(document.clone()).unwrap();
+            assert_eq!(recording.journal.iter().any(|entry| has_secret(&entry.payload.0)), is_operator, "{role}");
+
+            match rehearse(&registry(), &document.to_string()) {
+                Ok(_) => assert!(is_operator || !reads_text),
+                Err(flows) => assert!(reads_text && !is_operator && flows.0[0].contains("`operate`"), "{flows}"),
+            }
         }
     }
 }

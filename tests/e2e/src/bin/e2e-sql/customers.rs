@@ -40,6 +40,12 @@ impl Customer {
         Ok(())
     }
 
+    #[handler(journal_retention = "1d")]
+    async fn relay(&self, cx: &mut Flow, text: String) -> Result<(), Terminal> {
+        cx.object::<Self>(cx.key()).refuse(text).await?;
+        Ok(())
+    }
+
     fn visit(&mut self, _: &mut Turn) -> u64 {
         self.visits += 1;
         self.visits
