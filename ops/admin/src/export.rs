@@ -45,7 +45,7 @@ async fn page(
     let mut page =
         page.map_err(|cause| AdminError::new(StatusCode::SERVICE_UNAVAILABLE, error::NO_LEADER, cause.to_string()))?;
     if !may_read_secrets(&operator) {
-        page.withhold_random_secrets();
+        page.withhold_secrets();
     }
     Ok(([(header::CONTENT_TYPE, "application/x-protobuf")], page.to_bytes()).into_response())
 }

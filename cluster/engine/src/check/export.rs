@@ -81,8 +81,13 @@ impl ExportPage {
         Self { work: self.work, is_last: !self.next.starts_with(Self::OUTBOX), next: self.next, ..Self::default() }
     }
 
-    /// Removes the secrets of the flows' random numbers.
-    pub fn withhold_random_secrets(&mut self) {
+    /// Removes the secrets of the flows' random numbers, and the causes of their failures.
+    pub fn withhold_secrets(&mut self) {
+        for entry in self.work.iter_mut().flat_map(|work| &mut work.journal) {
+            if let Some(payload) = abide_inspect::without_cause(entry.code, &entry.payload) {
+                entry.payload = payload;
+            }
+        }
         for input in self.work.iter_mut().filter_map(|work| work.journal.first_mut()) {
             if let Some(payload) = Input::withhold_secret(&input.payload) {
                 input.payload = payload.into();

@@ -267,10 +267,12 @@ fn rehearse(
             report.result.map(|()| report.gates).map_err(|failure| failure.message)
         })
     });
-    if has_wrong_numbers {
+    let lacks_causes = || work.journal.iter().any(|entry| abide_inspect::lacks_cause(entry.code, &entry.payload));
+    let may_need_causes = undecoded.is_none() && matches!(outcome, Ok(Err(_))) && lacks_causes();
+    if has_wrong_numbers || may_need_causes {
         return Err(Obstacle {
             kind: Unchecked,
-            message: replay::WITHHELD_NUMBERS.to_owned(),
+            message: if has_wrong_numbers { replay::WITHHELD_NUMBERS } else { replay::WITHHELD_CAUSES }.to_owned(),
             remedy: "run the check with a token that has this role, or on a backup".to_owned(),
         });
     }

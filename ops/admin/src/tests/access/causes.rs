@@ -1,11 +1,13 @@
 //! Only the role `operate` reads the text of a panic or of a step's error.
 
 use abide_api::Recording;
+use abide_engine::check::{FindingKind, NewBuild, check_source};
 use abide_engine::testing::rehearse;
 use abide_model::protocol::Code;
 use abide_sdk::Registry;
 use abide_sdk::prelude::*;
 
+use super::random_secrets::FetchedExport;
 use super::*;
 
 const SECRET: &str = "cannot connect to the database with the PASSWORD";
@@ -157,4 +159,26 @@ async fn state_that_resembles_a_cause_reaches_a_reader_unchanged() {
     }
     let (_, state) = api.send(&token, line, &Value::Null).await;
     assert!(state.to_string().contains(note), "{state}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn export_for_a_reader_lacks_the_cause_and_leaves_only_flows_that_read_it_unchecked() {
+    let api = start().await;
+    recover(&api, false).await;
+    recover(&api, true).await;
+    for (role, is_operator) in [("read", false), ("operate", true)] {
+        let token = api.token(role, role, "1h").await;
+        let mut pages = Vec::new();
+        for partition in 0..api.0.engine.partitions() {
+            let request = build(&token, &format!("GET /export/{partition}"), Body::empty());
+            let response = api.0.router.clone().oneshot(request).await.unwrap();
+            pages.push(axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap());
+        }
+        assert_eq!(has_secret(&pages.concat()), is_operator, "{role}");
+
+        let index = serde_json::from_value(api.send(&token, "GET /export", &Value::Null).await.1).unwrap();
+        let report = check_source(&NewBuild::of(registry()), &FetchedExport { index, pages }, &|_| {}).unwrap();
+        let findings: Vec<_> = report.findings.iter().map(|finding| (finding.kind, finding.count)).collect();
+        assert_eq!(findings, Vec::from_iter((!is_operator).then_some((FindingKind::Unchecked, 1))), "{report}");
+    }
 }

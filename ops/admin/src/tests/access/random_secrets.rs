@@ -28,9 +28,9 @@ fn registry() -> Registry {
 }
 
 /// An export with one page for each partition.
-struct FetchedExport {
-    index: ExportIndex,
-    pages: Vec<Bytes>,
+pub(super) struct FetchedExport {
+    pub(super) index: ExportIndex,
+    pub(super) pages: Vec<Bytes>,
 }
 
 impl CheckSource for FetchedExport {
