@@ -53,6 +53,7 @@ enum StepState<F, Fut> {
     Done,
 }
 
+/// The action's future is boxed, so nothing in a step depends on its address.
 impl<F, Fut, T> Unpin for Step<F, Fut, T> {}
 
 impl<F, Fut, T> Step<F, Fut, T>

@@ -75,7 +75,6 @@ impl Drop for EnteredStep<'_> {
     }
 }
 
-/// The action's future is boxed, so nothing in a step depends on its address.
 impl StepRunner {
     pub(super) fn new(replay: Rc<RefCell<Replay>>, name: &str) -> Self {
         Self {
