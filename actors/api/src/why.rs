@@ -127,6 +127,11 @@ pub enum Cause {
         /// The name of the promise.
         name: String,
     },
+    /// A condition on the state of its object. The flow has freed its key.
+    Condition {
+        /// The file and line of its `cx.until`.
+        place: String,
+    },
     /// An awakeable that an external caller completes.
     Awakeable {
         /// Its number in the invocation, from 17 on.
@@ -332,6 +337,7 @@ impl WhyLink {
                 write!(out, "is prepared and waits for the reservation of its unique field `{field}`")
             }
             Cause::Promise { name } => write!(out, "waits for promise `{name}`"),
+            Cause::Condition { place } => write!(out, "has freed its key, and waits for the condition at {place}"),
             Cause::Awakeable { .. } if self.id_may_be_stale => write!(
                 out,
                 "waits for an awakeable that only an operator can complete if its id was handed out before the restart"

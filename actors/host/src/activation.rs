@@ -31,6 +31,7 @@ use abide_model::collection::StoredCollections;
 use abide_model::command::{Access, Form, StateVersion};
 use abide_model::effect::Work;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
+use abide_model::key_wait::WaitId;
 use tokio::time::Instant;
 
 use crate::authorize;
@@ -80,6 +81,7 @@ pub(crate) struct LoadedObject {
     pub(crate) queue: Vec<Queued>,
     pub(crate) more: bool,
     pub(crate) holds_reads: bool,
+    pub(crate) waits: Vec<WaitId>,
 }
 
 pub(crate) struct Activation<P> {

@@ -223,6 +223,8 @@ pub(crate) fn with_owner(
 pub(crate) struct FlowOwner {
     owner: ResultOwner,
     is_needed: bool,
+    /// Whether a function guards the results of its key.
+    has_lives: bool,
     /// Whether the loaded life needs a number before the code may see its state.
     pub(crate) awaits_life: bool,
 }
@@ -249,7 +251,7 @@ impl FlowOwner {
         }
         // The step of an earlier attempt may have run without a trace in the journal.
         let has_no_effects = start.attempt <= 1 && !start.has_begun();
-        Some(Self { owner: ResultOwner { has_no_effects, ..owner }, is_needed, awaits_life: false })
+        Some(Self { owner: ResultOwner { has_no_effects, ..owner }, is_needed, has_lives, awaits_life: false })
     }
 
     fn trusted(start: &StartAttempt) -> Self {
@@ -259,7 +261,7 @@ impl FlowOwner {
             owner.lives.push(start.life);
             owner.needs_life = false;
         }
-        Self { awaits_life: may_outlive_state && owner.needs_life, owner, is_needed: true }
+        Self { awaits_life: may_outlive_state && owner.needs_life, owner, is_needed: true, has_lives: true }
     }
 
     pub(crate) fn note_caller_read(&mut self) {
@@ -269,6 +271,13 @@ impl FlowOwner {
 
     pub(crate) fn note_effect(&mut self) {
         self.owner.has_no_effects = false;
+    }
+
+    /// Ties the result to the current life of the key, because other callers can write from now on.
+    pub(crate) fn note_freed_key(&mut self) {
+        self.note_effect();
+        self.owner.has_freed_key = self.has_lives;
+        self.owner.needs_life |= self.has_lives;
     }
 
     pub(crate) fn for_append(&self) -> Option<Box<ResultOwner>> {

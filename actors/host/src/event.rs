@@ -8,6 +8,7 @@ use abide_model::effect::Work;
 use abide_model::handover::DrainMode;
 use abide_model::hold::CodeSite;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
+use abide_model::key_wait::WaitId;
 use abide_model::table::JournalRow;
 use abide_sdk::host::{LatestState, StoredJournal, Weight};
 
@@ -35,6 +36,8 @@ pub enum HostEvent {
         more: bool,
         /// As [`abide_model::table::ObjectRow::holds_reads`].
         holds_reads: bool,
+        /// The waits of the flows that have freed its key.
+        waits: Vec<WaitId>,
     },
     /// An exclusive invocation entered a mailbox, after all others of its priority.
     Enqueued { object: ObjectId, work: Work },

@@ -31,11 +31,12 @@ use abide_model::command::{Access, Target};
 use abide_model::handover::DrainMode;
 use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::id::InvocationId;
+use abide_model::key_wait::WaitId;
 use abide_model::level::FeatureLevel;
 use abide_model::protocol::Failure;
 use abide_model::table::{Awaiting, JournalRow};
 use abide_model::trace::TraceContext;
-use abide_sdk::host::{Attempt, AttemptError, AttemptStart, Execution, needs_other_code};
+use abide_sdk::host::{Attempt, AttemptError, AttemptStart, Execution, WaitCondition, needs_other_code};
 
 use crate::argument;
 use crate::authorize;
@@ -349,6 +350,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
     let shared = target.access() == Access::Shared;
     let clock = Rc::clone(&env.clock);
     let id = work.id;
+    let other_waits = other_waits(env, id, &target);
     let key = target.key;
     let start = AttemptStart {
         key,
@@ -381,7 +383,12 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
     };
     let load = || Attempt::start(start, &service.executable, handler);
     match marker::in_phase(CodePhase::Load, || catch(load)) {
-        Ok(Ok(attempt)) => Ok(Guarded::new(Box::new(attempt))),
+        Ok(Ok(mut attempt)) => {
+            if !other_waits.is_empty() {
+                attempt.set_other_waits(other_waits);
+            }
+            Ok(Guarded::new(Box::new(attempt)))
+        }
         Ok(Err(AttemptError::State(error))) if needs_other_code(&error) => Err(AttemptFault::state(&error)),
         Ok(Err(error)) => {
             let failure = error.failure();
@@ -390,6 +397,18 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         }
         Err(panic) => Err(AttemptFault::panic(panic)),
     }
+}
+
+/// Returns the known conditions of the object whose key the flow `id` has got, without that of its own last wait.
+#[inline]
+fn other_waits<P: Port>(env: &Env<P>, id: InvocationId, target: &Target) -> Vec<(WaitId, WaitCondition)> {
+    let conditions = &env.settings.conditions;
+    if conditions.is_empty() {
+        return Vec::new();
+    }
+    let Some(object) = target.exclusive_object() else { return Vec::new() };
+    conditions.remove(&object, id);
+    conditions.of(&object)
 }
 
 /// Submits a request that must not be lost while this node leads, and retries it in the background.

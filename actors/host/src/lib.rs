@@ -13,6 +13,7 @@
 //! | `activation` | the state machine of an activated object |
 //! | `service` | turns that need no activation: of un-keyed services, and durable shared ones |
 //! | `flow` | drives the attempts of flows |
+//! | [`conditions`] | the conditions of flows that have freed their keys |
 //! | `turn` | runs one turn or read of user code |
 //! | `deployed` | runs one turn in a deployment |
 //! | [`admission`] | converts requests into invocations |
@@ -38,6 +39,7 @@ pub mod authorize;
 mod backlog;
 mod clock;
 pub mod cluster_rules;
+pub mod conditions;
 pub mod containment;
 mod deployed;
 mod env;

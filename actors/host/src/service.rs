@@ -329,6 +329,7 @@ impl ServiceTurnEnd {
             removal: self.messages.removal,
             collections: Vec::new(),
             unique: Vec::new(),
+            still_waiting: Vec::new(),
         }
     }
 }

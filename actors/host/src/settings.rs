@@ -9,6 +9,7 @@ use abide_sdk::service::RetryPolicy;
 
 use crate::admission::Retention;
 use crate::cluster_rules::ClusterRules;
+use crate::conditions::WaitConditions;
 use crate::containment::Containment;
 use crate::locality::Locality;
 use crate::throttle::SendAllowance;
@@ -60,6 +61,7 @@ pub struct HostSettings {
     /// upper limit.
     pub turn_bytes: usize,
     pub cluster_rules: ClusterRules,
+    pub conditions: WaitConditions,
     /// Slows the handlers that send messages while a disk is almost full.
     pub sends: SendAllowance,
     /// Answers the queries of flows, once the engine exists.
@@ -101,6 +103,7 @@ impl Default for HostSettings {
             object_bytes: 64 << 20,
             turn_bytes: TURN_BYTES_MAX,
             cluster_rules: ClusterRules::default(),
+            conditions: WaitConditions::default(),
             sends: SendAllowance::default(),
             queries: QuerySlot::default(),
             clock: crate::clock::system,

@@ -253,9 +253,10 @@ impl<P: Port> Shard<P> {
                 queue,
                 more,
                 holds_reads,
+                waits,
             } => {
                 let snapshot =
-                    LoadedObject { loader, activation, version, fields, collections, queue, more, holds_reads };
+                    LoadedObject { loader, activation, version, fields, collections, queue, more, holds_reads, waits };
                 self.send_active(&object, ActivationInput::Activated(Box::new(snapshot)));
             }
             HostEvent::Enqueued { object, work } => self.enqueued(object, work),

@@ -10,10 +10,11 @@ use abide_model::error::TOO_LARGE;
 use abide_model::hold::CodePhase;
 use abide_model::id::InvocationId;
 use abide_model::index::{IndexDefinition, claim};
+use abide_model::key_wait::WaitId;
 use abide_model::limits::{RESULT_BYTES_MAX, SENDS_PER_TURN_MAX, STATE_VALUE_BYTES_MAX};
 use abide_model::protocol::{Failure, Header};
 use abide_model::trace::{Span, SpanId, SpanKind, SpanOutcome, TraceContext};
-use abide_sdk::host::{Baseline, EntrySource, Instance, SavedState, TurnCancel, TurnStart};
+use abide_sdk::host::{Baseline, EntrySource, Instance, SavedState, TurnCancel, TurnStart, WaitCondition, false_waits};
 use abide_sdk::service::Fields;
 use abide_sdk::{Read, Turn};
 use bytes::Bytes;
@@ -118,6 +119,13 @@ impl LoadedInstance {
     /// See [`Baseline::needs_reload`].
     pub(crate) fn needs_reload(&self) -> bool {
         self.baseline.needs_reload()
+    }
+
+    /// Returns the waits whose conditions are false on this state.
+    pub(crate) fn false_waits(&self, conditions: &[(WaitId, WaitCondition)]) -> Vec<WaitId> {
+        let mut waits = Vec::new();
+        self.code.visit(&mut |object| waits = false_waits(conditions, object));
+        waits
     }
 
     pub(crate) fn authorize(&self, handler: Option<usize>, request: &abide_sdk::AccessRequest<'_>) -> bool {

@@ -277,6 +277,10 @@ fn fill(message: &RawMessage, collections: &[CollectionRow], out: &mut JournalEn
             out.summary = Some(permits::limit(&request.limit).to_string());
             out.completion_id = number(request.completion);
         }
+        DecodedEntry::KeyRelease(release) => {
+            out.summary = Some(format!("the condition at {}", release.place));
+            out.completion_id = number(release.completion);
+        }
         DecodedEntry::Notification(result) => {
             notification(&result, out);
             if message.code == Code::ACQUIRED {

@@ -124,6 +124,12 @@ impl Parts {
 
     fn entry(&mut self, entry: &JournalEntry, journal: &[JournalEntry]) {
         let at = entry.appended_at.0.0;
+        // The wait for a condition has no result, so it lasts until the next entry.
+        let previous = (entry.index as usize).checked_sub(1).and_then(|index| journal.get(index));
+        if previous.is_some_and(|previous| previous.kind == "KeyRelease") {
+            let step_ms = result(entry, journal).and_then(|done| done.took_ms).unwrap_or(0);
+            self.until(at.saturating_sub(step_ms.into()), SpentOn::Signals);
+        }
         match entry.kind.as_str() {
             // Native code journals a step when it has run, together with its result.
             "Run" if result(entry, journal).is_some_and(|done| done.appended_at == entry.appended_at) => {}
@@ -179,7 +185,9 @@ fn waits_for(found: &InvocationDetails) -> SpentOn {
         Some(Cause::Step { .. }) => SpentOn::Steps,
         Some(Cause::Sleep { .. }) => SpentOn::Sleep,
         Some(Cause::Result { .. } | Cause::Part { .. } | Cause::Reservation { .. } | Cause::Cycle) => SpentOn::Calls,
-        Some(Cause::Promise { .. } | Cause::Awakeable { .. } | Cause::Signal { .. }) => SpentOn::Signals,
+        Some(Cause::Promise { .. } | Cause::Condition { .. } | Cause::Awakeable { .. } | Cause::Signal { .. }) => {
+            SpentOn::Signals
+        }
         Some(Cause::Limit { .. } | Cause::Slot { .. }) => SpentOn::Limits,
         Some(Cause::Retry { .. } | Cause::Version { .. }) => SpentOn::Retries,
         Some(Cause::Operator { .. } | Cause::Hold { .. }) => SpentOn::Paused,

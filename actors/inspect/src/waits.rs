@@ -7,6 +7,7 @@ use abide_model::command::{Form, Priority, Target};
 use abide_model::error::NO_CODE;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::import::Absence;
+use abide_model::key_wait::KeyRelease;
 use abide_model::permit::PermitClaim;
 use abide_model::protocol::{
     Call, Code, InvocationTarget, Notification, NotificationId, NotificationResult, PlainCommand, PromiseCommand, Sleep,
@@ -113,7 +114,13 @@ fn find_wait(
             // Reads through another node share no snapshot, so the turn can end between two of them.
             None => return Ok(None),
         },
-        Some(Status::Suspended(awaiting)) => awaited(view, id, &row, awaiting, searched)?.wait(link),
+        Some(Status::Suspended(awaiting)) => match holder_before_waiter(view, id, &row)? {
+            Some(holder) => {
+                let runs = view.get::<Invocations>(&holder)?.and_then(|row| row.target).map(|it| it.to_string());
+                Wait { on: vec![holder], ..alone(Cause::Key { holder: runs, ahead: 1 }) }
+            }
+            None => awaited(view, id, &row, awaiting, searched)?.wait(link),
+        },
         Some(Status::Running(_)) if of.form() != Form::Flow => alone(Cause::Code { since: time(row.modified_at) }),
         Some(Status::Running(_)) => match reported {
             Some(awaiting) => awaited(view, id, &row, awaiting, searched)?.wait(link),
@@ -146,6 +153,19 @@ fn is_deployment_with_kept_entries(
 pub fn holder(view: &dyn RawView, object: &ObjectId) -> Result<Option<InvocationId>, ReadError> {
     let first = view.get::<Objects>(object)?.and_then(|queues| queues.holder());
     first.map_or(Ok(None), |place| queued(view, object.clone(), place))
+}
+
+/// Returns the holder of the key, if the flow has freed that key and now needs it for a result or a cancellation.
+fn holder_before_waiter(
+    view: &dyn RawView,
+    id: InvocationId,
+    row: &InvocationRow,
+) -> Result<Option<InvocationId>, ReadError> {
+    let object = row.target.as_ref().filter(|_| row.has_freed_key()).and_then(Target::exclusive_object);
+    let Some(object) = object else { return Ok(None) };
+    let waiters = view.get::<Objects>(&object)?.map(|state| state.waiters).unwrap_or_default();
+    let is_woken = waiters.iter().any(|waiter| *waiter.invocation == id.to_bytes() && waiter.false_at.is_none());
+    if is_woken { holder(view, &object) } else { Ok(None) }
 }
 
 /// Returns the holder of the invocation's key and the number of invocations ahead in the mailbox.
@@ -222,7 +242,7 @@ impl AwaitedResults {
         let rank = |cause: &Cause| match cause {
             Cause::Result { .. } => 0,
             Cause::Limit { .. } => 1,
-            Cause::Awakeable { .. } | Cause::Promise { .. } | Cause::Signal { .. } => 2,
+            Cause::Awakeable { .. } | Cause::Promise { .. } | Cause::Signal { .. } | Cause::Condition { .. } => 2,
             Cause::Step { .. } => 3,
             // A sleep that runs alongside another wait is usually a timeout.
             Cause::Sleep { .. } => 4,
@@ -335,6 +355,10 @@ fn command(entry: &JournalRow) -> Option<(u32, Cause)> {
         Code::GET_PROMISE => {
             let promise: PromiseCommand = message.decode().ok()?;
             (promise.result_completion_id, Cause::Promise { name: promise.key })
+        }
+        Code::KEY_RELEASE => {
+            let release: KeyRelease = message.decode().ok()?;
+            (release.completion, Cause::Condition { place: release.place })
         }
         Code::RUN => {
             let step: PlainCommand = message.decode().ok()?;

@@ -114,7 +114,11 @@ fn rank(wait: &Wait) -> u8 {
     match &wait.link.cause {
         cause if cause.is_trouble() => 0,
         Cause::Key { .. } | Cause::Result { .. } | Cause::Part { .. } | Cause::Reservation { .. } => 1,
-        Cause::Awakeable { .. } | Cause::Promise { .. } | Cause::Signal { .. } | Cause::Limit { .. } => 2,
+        Cause::Awakeable { .. }
+        | Cause::Condition { .. }
+        | Cause::Promise { .. }
+        | Cause::Signal { .. }
+        | Cause::Limit { .. } => 2,
         Cause::Sleep { .. } | Cause::Start { .. } => 3,
         _ => 4,
     }

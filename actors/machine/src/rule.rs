@@ -17,6 +17,7 @@
 //! | | [`signal`] | delivers signals and cancellations |
 //! | | [`promise`] | stores the promises of a workflow, and their waiters |
 //! | | [`early_promise`] | expires the promises of a workflow key without a run |
+//! | | [`key_wait`] | lets a flow free its key until a condition holds, and asks it after each change |
 //! | | [`sleeps`] | finds the pending sleeps of a journal |
 //! | | [`retries`] | wakes a flow whose steps wait for their retries |
 //! | | [`replay_boundary`] | records which journal entries the code has already handled |
@@ -79,6 +80,7 @@ pub(crate) mod import_source;
 pub(crate) mod index;
 pub(crate) mod journal_packing;
 pub(crate) mod key_lifetime;
+pub(crate) mod key_wait;
 pub(crate) mod last_failure;
 pub(crate) mod lease;
 pub(crate) mod limit;

@@ -23,6 +23,7 @@ use crate::progress::{FlowProgress, JournalProgress};
 use crate::rule::erasure::ErasureIndex;
 use crate::rule::feed::FeedCatalog;
 use crate::rule::index::IndexCatalog;
+use crate::rule::key_wait::Review;
 use crate::{Machine, Transition};
 use writes::PendingWrites;
 
@@ -66,6 +67,8 @@ pub(crate) struct Txn<'v> {
     pub(crate) local: VecDeque<OutboxMessage>,
     /// The objects whose repeating timers end before the command does.
     pub(crate) deleted_objects: Vec<ObjectId>,
+    /// The objects whose waiters may have become due.
+    pub(crate) key_reviews: Vec<Review>,
     /// The journal entries of the invocations that this command has killed.
     pub(crate) killed_entries: usize,
 }
@@ -103,6 +106,7 @@ impl<'v> Txn<'v> {
             transition,
             local: VecDeque::new(),
             deleted_objects: Vec::new(),
+            key_reviews: Vec::new(),
             killed_entries: 0,
         }
     }

@@ -62,6 +62,9 @@ pub struct ResultOwner {
     /// Whether named tokens are exempt from `is_private`, because the handler read only the headers of such a token.
     #[prost(bool, tag = "9")]
     pub allows_tokens: bool,
+    /// Whether an exclusive flow has freed its key, so its result may hold the writes of later callers. Since level 17.
+    #[prost(bool, tag = "10")]
+    pub has_freed_key: bool,
 }
 
 impl ResultOwner {

@@ -465,6 +465,9 @@ pub struct Turn {
     /// The unique indexes whose fields the turn sets. Since level 13.
     #[prost(message, repeated, tag = "12")]
     pub unique: Vec<IndexDefinition>,
+    /// The waits whose conditions are false after this turn. Since level 17.
+    #[prost(message, repeated, tag = "13")]
+    pub still_waiting: Vec<crate::key_wait::WaitId>,
 }
 
 /// An operator's change to an object's state.

@@ -61,3 +61,5 @@ pub const MARKED_ERRORS: u8 = LEVEL_17;
 /// A cancelled flow first learns the outcomes of its awaited calls, and of the steps of a lost attempt. The previous
 /// release would replay such a journal on another path.
 pub const SETTLED_CANCELS: u8 = LEVEL_17;
+/// A flow can [free its key](crate::key_wait). The previous release would keep it in the mailbox.
+pub const KEY_WAITS: u8 = LEVEL_17;

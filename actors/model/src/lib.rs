@@ -13,6 +13,7 @@
 //! - [`subscription`]: Kafka subscriptions and their offsets
 //! - [`erasure`]: the deletion of objects and the erasure of keys
 //! - [`journal`]: the two stored forms of a journal
+//! - [`key_wait`]: flows that have freed their key until a condition holds
 //! - [`restart`]: the origin of a restarted or redriven flow
 //! - [`handover`], [`active_build`]: planned moves of a leader; the build that runs a partition
 //! - [`codec`], [`level`]: the envelope of stored values; the gates of this release's new rules
@@ -48,6 +49,7 @@ pub mod image;
 pub mod import;
 pub mod index;
 pub mod journal;
+pub mod key_wait;
 pub mod level;
 pub mod limits;
 pub mod permit;

@@ -146,6 +146,8 @@ pub const NUMBERS_SKIPPED_MIN: u64 = 1 << 32;
 pub const CALL_CHAIN_MAX: usize = 64;
 /// Maximum invocations that wait for one result, or for one promise.
 pub const SINKS_MAX: usize = 10_000;
+/// Maximum flows of one object that have freed its key for a condition. Each change of the object evaluates them all.
+pub const KEY_WAITERS_MAX: usize = 128;
 /// Maximum expiries that one command carries out; more due ones follow in further commands.
 pub const EXPIRIES_PER_COMMAND_MAX: usize = 256;
 /// Maximum rows that one command of expiries removes: a journal alone may have [`JOURNAL_ENTRIES_MAX`].

@@ -52,6 +52,10 @@ codes! {
     STEP_RELEASE = 0x00F2, "StepRelease";
     /// Stores the [`crate::retries::StepRetry`] of a step whose attempt continues.
     STEP_FAILED = 0x00F3, "StepFailed";
+    /// Like KeyRelease, for a flow that has done nothing since its last one. It is not journaled.
+    KEY_RETURN = 0x00F4, "KeyReturn";
+    /// Names the other flows of the object whose conditions are false. It is not journaled.
+    STILL_WAITING = 0x00F5, "StillWaiting";
     /// The request: always entry 0.
     INPUT = 0x0400, "Input";
     OUTPUT = 0x0401, "Output";
@@ -99,6 +103,8 @@ codes! {
     ACQUIRE = 0x7F02, "Acquire";
     /// A native flow took the new path of a named change. Every feature level stores it like a custom entry.
     GATE = 0x7F03, "Gate";
+    /// A native flow frees its key with the Suspension that follows, until a condition holds.
+    KEY_RELEASE = 0x7F04, "KeyRelease";
     /// Answer to GetLazyState.
     GET_LAZY_STATE_DONE = 0x8002, "GetLazyStateCompletion";
     /// Answer to GetLazyStateKeys.
@@ -125,6 +131,8 @@ codes! {
     ACQUIRED = 0xFB00, "AcquireCompletion";
     /// Answer to StepPermit. Never stored in a journal.
     STEP_PERMITTED = 0xFB01, "StepPermitted";
+    /// Refuses a KeyRelease.
+    KEY_RELEASE_DONE = 0xFB02, "KeyReleaseCompletion";
     /// A signal arrived.
     SIGNAL = 0xFBFF, "Signal";
     /// Answers a prepared turn for its successor or its reservation. Never stored in a journal.
@@ -207,6 +215,7 @@ impl RawMessage {
             }
             Code::ONE_WAY_CALL => vec![self.decode::<OneWayCall>()?.invocation_id_notification_idx],
             Code::ACQUIRE => vec![self.decode::<crate::permit::PermitRequest>()?.completion],
+            Code::KEY_RELEASE => vec![self.decode::<crate::key_wait::KeyRelease>()?.completion],
             _ => Vec::new(),
         })
     }

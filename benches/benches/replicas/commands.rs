@@ -53,6 +53,7 @@ pub(crate) fn turn(object: u64, before: u64, number: u64) -> Command {
         cancels: Vec::new(),
         removal: None,
         unique: Vec::new(),
+        still_waiting: Vec::new(),
         collections: Vec::new(),
     };
     Command { request: number, body: Some(Body::Turn(turn)) }

@@ -183,7 +183,7 @@ pub use abide_sdk::{
     Exhausted, Flow, HandlerError, Handlers, Header, InvocationHandle, Join, JoinAll, KeptHandlers, Keyed, Limit, Log,
     LogPage, LogWriter, Map, NoError, Object, Operation, OrDomain, OrTerminal, Priority, Promise, Race, Read, Registry,
     RegistryBuilder, RetryPolicy, SelectAll, Sent, Service, Shield, Slept, State, StateError, Step, StepError,
-    StoredOrder, Terminal, Timeout, TransactionError, Transport, TransportError, Turn, UnknownTarget, Workflow,
+    StoredOrder, Terminal, Timeout, TransactionError, Transport, TransportError, Turn, UnknownTarget, Until, Workflow,
     at_await, client, decode_fields, encode_fields, handlers, helper, object, prelude, service, unchecked, workflow,
 };
 pub use abide_sdk::{Hit, HitCount, HitPage, IndexRequest, IndexValue, KeyPage, TypedQuery, is_replaying};

@@ -30,7 +30,7 @@ pub use latest::{LatestState, ObjectVersion, StateSender};
 #[doc(hidden)]
 pub use probe::StepProbe;
 #[doc(hidden)]
-pub use replay::{RehearsalReport, RetryReport};
+pub use replay::{FreedKey, RehearsalReport, RetryReport};
 #[doc(hidden)]
 pub use stored::StoredJournal;
 pub use weight::Weight;
@@ -46,6 +46,7 @@ use abide_model::command::Next;
 use abide_model::error::{JOURNAL_MISMATCH, STATE_MISMATCH, TOO_LARGE};
 use abide_model::handover::{DrainMode, OpenSteps};
 use abide_model::id::{InvocationId, Millis};
+use abide_model::key_wait::WaitId;
 use abide_model::level::FeatureLevel;
 use abide_model::limits::RESULT_BYTES_MAX;
 use abide_model::protocol::{Failure, RawMessage};
@@ -54,6 +55,7 @@ use abide_model::table::{Awaiting, JournalRow};
 use bytes::Bytes;
 
 use crate::collection::source::EntrySource;
+use crate::condition::WaitCondition;
 use crate::descriptor::HandlerResult;
 use crate::executable::{Executable, FlowFuture, Instance};
 use crate::fields::{Fields, StateError};
@@ -294,6 +296,18 @@ pub trait Execution {
     #[doc(hidden)]
     fn report_foreign_future(&mut self) {}
 
+    /// Returns whether the attempt should be suspended as soon as it only waits, because that frees its key.
+    #[doc(hidden)]
+    fn frees_key(&self) -> bool {
+        false
+    }
+
+    /// Returns the messages that free the key, for an attempt that is being suspended.
+    #[doc(hidden)]
+    fn free_key(&mut self) -> Option<FreedKey> {
+        None
+    }
+
     /// Takes the retries of steps, after the attempt has failed or was salvaged.
     #[doc(hidden)]
     fn take_retries(&mut self) -> Option<RetryReport> {
@@ -354,6 +368,12 @@ impl Attempt {
         let replay = Rc::new(RefCell::new(replay));
         let future = instance.flow(handler, Flow::new(Rc::clone(&replay)), input);
         Ok(Self { replay, future: Some(future) })
+    }
+
+    /// Makes the flow evaluate the `conditions` of its object's other waiters when it leaves the key.
+    #[doc(hidden)]
+    pub fn set_other_waits(&mut self, conditions: Vec<(WaitId, WaitCondition)>) {
+        self.replay.borrow_mut().set_other_waits(conditions);
     }
 
     /// Rehearses the flow and checks `body` against the type of its awakeable number `signal`. Returns `None` if the
@@ -478,6 +498,7 @@ impl Execution for Attempt {
                 // poll.
                 Poll::Pending if replay.start_steps() || replay.probe_running_steps() => {}
                 Poll::Pending if replay.probe_limited_steps() || replay.review_for_new_rival() => {}
+                Poll::Pending if replay.probe_key_wait() => {}
                 Poll::Pending => {
                     // The code is blocked until a notification, a commit or a running step wakes it.
                     let stuck = replay.stuck_in_replay().map(|failure| AttemptFailure { failure, next: None });
@@ -512,6 +533,14 @@ impl Execution for Attempt {
 
     fn report_foreign_future(&mut self) {
         self.replay.borrow_mut().report_foreign_future();
+    }
+
+    fn frees_key(&self) -> bool {
+        self.replay.borrow().frees_key()
+    }
+
+    fn free_key(&mut self) -> Option<FreedKey> {
+        self.replay.borrow_mut().free_key()
     }
 
     fn take_mistake(&mut self) -> Option<String> {
@@ -582,6 +611,7 @@ impl Execution for Attempt {
 fn finish(replay: &mut Replay, instance: &dyn Instance, result: HandlerResult) -> Progress {
     let result = bounded(format_args!("the result"), result);
     let commits_state = result.is_ok() || replay.prepare_error();
+    let mut still_waiting = None;
     if commits_state && replay.is_exclusive() {
         let _offer = replay.offer_seen();
         let state = capture_write(replay.is_replaying(), || instance.fields());
@@ -592,10 +622,11 @@ fn finish(replay: &mut Replay, instance: &dyn Instance, result: HandlerResult) -
             result.is_err() && state.as_ref().is_ok_and(|(fields, report)| replay.has_refused(fields, report));
         if !is_refused {
             replay.stage_state(state);
+            still_waiting = replay.still_waiting(instance);
         }
     }
     if !replay.has_failed() {
-        replay.end(result);
+        replay.end(result, still_waiting);
     }
     let failed = replay.take_failure();
     let messages = replay.flush();

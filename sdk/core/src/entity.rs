@@ -1,5 +1,7 @@
 //! The traits that `#[object]`, `#[service]` and `#[workflow]` implement. You can also implement them manually.
 
+use std::any::Any;
+
 use crate::access::AccessRequest;
 use crate::changed_values::equality::FieldVisitor;
 use crate::descriptor::{Kind, Options};
@@ -68,6 +70,12 @@ pub trait Entity: Sized + 'static {
     /// Exchanges the fields that `__compare` has given these names.
     #[doc(hidden)]
     fn __swap(&mut self, _copy: &mut Self, _names: &[&str]) {}
+
+    /// Returns the value that its handlers get as `self`.
+    #[doc(hidden)]
+    fn __receiver(&mut self) -> &mut dyn Any {
+        self
+    }
 
     /// Creates an instance from stored state.
     ///

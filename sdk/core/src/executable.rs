@@ -145,6 +145,9 @@ pub trait Instance: 'static {
         false
     }
 
+    /// Passes the struct to `visit`, if the code has one.
+    fn visit(&self, _visit: &mut dyn FnMut(&mut dyn Any)) {}
+
     /// Runs an exclusive turn, or a turn of an un-keyed service.
     fn turn(&mut self, handler: usize, cx: &mut Turn, input: Bytes) -> HandlerResult;
 

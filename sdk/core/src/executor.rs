@@ -389,6 +389,10 @@ impl<T: Handlers> Instance for EntityInstance<T> {
         own.unwrap_or_else(|| self.entity.borrow().__authorize(request))
     }
 
+    fn visit(&self, visit: &mut dyn FnMut(&mut dyn Any)) {
+        visit(self.entity.borrow_mut().__receiver());
+    }
+
     fn turn(&mut self, handler: usize, cx: &mut Turn, input: Bytes) -> HandlerResult {
         let _provided = enter_provided::<T>(self.provided.as_ref());
         let result = self.entity.get_mut().turn(handler, cx, input);

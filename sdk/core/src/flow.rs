@@ -16,6 +16,7 @@ mod streaming;
 #[cfg(feature = "sqlx")]
 mod transact;
 mod transaction;
+mod until;
 
 use std::cell::{OnceCell, RefCell};
 use std::future::IntoFuture;
@@ -50,6 +51,7 @@ pub use streaming::LogWriter;
 #[cfg(feature = "sqlx")]
 pub use transact::{IsolationLevel, PostgresStep};
 pub use transaction::TransactionFuture;
+pub use until::Until;
 
 /// Context of a handler `async fn (&mut self, cx: &mut Flow, …)` or `async fn (&self, cx: &mut Flow, …)`.
 ///

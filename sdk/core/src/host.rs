@@ -14,12 +14,14 @@
 pub use crate::access::{has_read_only_token_headers, take_caller_read};
 pub use crate::attempt::replay::MIGRATION_ENTRY;
 pub use crate::attempt::{
-    Attempt, AttemptError, AttemptStart, Clock, Execution, LatestState, ObjectVersion, Progress, RehearsalReport,
-    RetryReport, STEP_FAILURES_METADATA, StateSender, StepProbe, StoredJournal, Weight, blocking, monitor,
+    Attempt, AttemptError, AttemptStart, Clock, Execution, FreedKey, LatestState, ObjectVersion, Progress,
+    RehearsalReport, RetryReport, STEP_FAILURES_METADATA, StateSender, StepProbe, StoredJournal, Weight, blocking,
+    monitor,
 };
 pub use crate::collection::fit::{CollectionField, EntryFit, collection_fields};
 pub use crate::collection::inline::inline_entries;
 pub use crate::collection::source::EntrySource;
+pub use crate::condition::{WaitCondition, false_waits};
 pub use crate::executable::{Executable, FlowFuture, Instance, Remote};
 pub use crate::index::declaration::IndexDeclaration;
 pub use crate::index::source::{FlowIncarnation, QuerySlot, QuerySource};

@@ -83,6 +83,7 @@ mod attempt;
 mod calls;
 mod changed_values;
 mod collection;
+mod condition;
 mod decoding;
 mod descriptor;
 mod entity;
@@ -136,7 +137,7 @@ pub use executor::{Executor, Handlers, KeptHandlers};
 pub use fields::StateError;
 pub use flow::{
     Awaited, CallFuture, Either, Elapsed, Flow, InvocationHandle, Join, JoinAll, Limit, LogWriter, Operation, Promise,
-    Race, SelectAll, Sent, Shield, Slept, Step, Timeout,
+    Race, SelectAll, Sent, Shield, Slept, Step, Timeout, Until,
 };
 #[cfg(feature = "sqlx")]
 pub use flow::{IsolationLevel, PostgresStep};

@@ -68,6 +68,7 @@ const HEADERLESS: &[&str] = &[
     "transact",
     "transaction",
     "uncompared_read",
+    "until",
     "workflow",
     "workflow_handle",
 ];

@@ -62,6 +62,10 @@ pub(crate) fn expand(entity: &Ident, options: &KeptArgs, handlers: &[HandlerMeth
                 <#entity as #support::Entity>::options()
             }
 
+            fn __receiver(&mut self) -> &mut dyn ::core::any::Any {
+                &mut self.0
+            }
+
             fn load(fields: &#support::Fields) -> ::core::result::Result<Self, #support::StateError> {
                 <#entity as #support::Entity>::load(fields).map(Self)
             }

@@ -9,6 +9,7 @@ use abide_model::command::{
 use abide_model::effect::Work;
 use abide_model::hold::{CodePhase, CodeSite};
 use abide_model::id::{ActivationId, InvocationId, ObjectId};
+use abide_model::key_wait::WaitId;
 use abide_model::protocol::Failure;
 use abide_sdk::host::EntrySource;
 use bytes::Bytes;
@@ -51,6 +52,8 @@ pub(super) struct Ready {
     pub(super) stale: bool,
     /// Whether a prepared part had changes for the object at the load. Its end causes another load.
     pub(super) holds_reads: bool,
+    /// The waits of the flows that have freed the key. A new one causes another load.
+    waits: Vec<WaitId>,
 }
 
 /// The outcome and effects of a turn, to be recorded in the log.
@@ -129,6 +132,17 @@ impl Ready {
         }
     }
 
+    /// Returns the waits whose conditions are false after a turn that is being proposed. Runs user code.
+    fn ask_waiters<P: Port>(&mut self, env: &Env<P>) -> Vec<WaitId> {
+        let mut conditions = env.settings.conditions.of(&self.object);
+        conditions.retain(|(wait, _)| self.waits.contains(wait));
+        let still_waiting =
+            self.instance.as_ref().map(|instance| instance.false_waits(&conditions)).unwrap_or_default();
+        // Any other waiter gets the key next, so no further call may run on this state.
+        self.stale |= still_waiting.len() < self.waits.len();
+        still_waiting
+    }
+
     pub(super) fn new(object: Rc<ObjectId>, snapshot: LoadedObject, mirror: usize) -> Self {
         Self {
             object,
@@ -142,6 +156,7 @@ impl Ready {
             queue: MailboxMirror::new(snapshot.queue, snapshot.more, mirror),
             stale: false,
             holds_reads: snapshot.holds_reads,
+            waits: snapshot.waits,
         }
     }
 
@@ -364,6 +379,7 @@ impl<P: Port> Activation<P> {
                     removal: None,
                     collections: Vec::new(),
                     unique: Vec::new(),
+                    still_waiting: Vec::new(),
                 });
                 let waiter = Some(Waiter { id, responder });
                 self.env.submit_or_refuse(self.host_request(Job::Propose { body, waiter }));
@@ -422,6 +438,7 @@ impl<P: Port> Activation<P> {
             // Only the machine knows the state and the version after a removal, so the next use loads them.
             ready.release_entries();
         }
+        let still_waiting = if changed && !ready.waits.is_empty() { ready.ask_waiters(&self.env) } else { Vec::new() };
         let body = Body::Turn(Turn {
             id,
             accept,
@@ -435,6 +452,7 @@ impl<P: Port> Activation<P> {
             removal: end.messages.removal,
             collections: end.collections,
             unique: end.messages.unique,
+            still_waiting,
         });
         let submitted = self.env.submit(self.host_request(Job::Propose { body, waiter }));
         let ActivationPhase::Ready(ready) = &mut self.phase else { return submitted };

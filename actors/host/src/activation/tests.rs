@@ -122,6 +122,7 @@ impl Bench {
                         queue,
                         more,
                         holds_reads: false,
+                        waits: Vec::new(),
                     }))
                 }
                 HostEvent::Enqueued { object, work } if object.key == "a" => ActivationInput::Enqueued(work),

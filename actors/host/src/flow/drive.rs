@@ -7,17 +7,22 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use abide_model::command::{Append, AttemptFailed, Body, FlowMessage, HandlerForm, Next, Outcome, OutcomeKind};
-use abide_model::error::JOURNAL_MISMATCH;
+use abide_model::error::{JOURNAL_MISMATCH, TOO_LARGE};
 use abide_model::handover::{DrainMode, InterruptReason, InterruptedSteps, OpenSteps};
 use abide_model::hold::{CodePhase, Hold};
 use abide_model::id::{InvocationId, PartitionId};
 use abide_model::index::IndexDefinition;
+use abide_model::key_wait::WaitId;
+use abide_model::limits::TURN_BYTES_MAX;
 use abide_model::protocol::{Code, Failure, PLACE_METADATA, RawMessage, STACK_METADATA, SetState, Suspension};
 use abide_model::protocol::{End, Output, OutputResult};
 use abide_model::quota::{JOURNAL_ENTRY_OVERHEAD_BYTES, Quotas, journal_entry_bytes};
 use abide_model::table::Awaiting;
-use abide_sdk::host::{MIGRATION_ENTRY, Progress, RetryReport, STEP_FAILURES_METADATA, Weight, take_caller_read};
+use abide_sdk::host::{
+    FreedKey, MIGRATION_ENTRY, Progress, RetryReport, STEP_FAILURES_METADATA, Weight, take_caller_read,
+};
 use bytes::Bytes;
+use prost::Message as _;
 
 use super::alarm::RetryAlarm;
 use super::foreign::{ForeignWait, TokioProbe};
@@ -228,6 +233,10 @@ impl<P: Port> AttemptTask<P> {
                     return;
                 }
                 PollOutcome::Idle(awaiting) => {
+                    let freed = slot.attempt.borrow_mut().as_mut().and_then(|attempt| attempt.free_key());
+                    if let Some(freed) = freed {
+                        return Box::pin(self.free_key(slot, freed, awaiting)).await;
+                    }
                     if self.suspend(slot, awaiting) {
                         return;
                     }
@@ -398,18 +407,44 @@ impl<P: Port> AttemptTask<P> {
 
     /// Proposes a suspension. A refused one is not retried, because a result may arrive meanwhile.
     fn suspend(&self, slot: &AttemptSlot, awaiting: Awaiting) -> bool {
-        let suspension = Suspension {
-            waiting_completions: awaiting.completions,
-            waiting_signals: awaiting.signals,
-            waiting_named_signals: awaiting.names,
-        };
-        let message = FlowMessage::from(RawMessage::new(Code::SUSPENSION, &suspension));
-        let taken = self.env.submit(self.host_request(slot, vec![message], false)).is_ok();
+        let taken = self.env.submit(self.host_request(slot, vec![suspension(awaiting)], false)).is_ok();
         if taken {
-            self.env.metrics.flow_suspensions.increment(1);
-            self.log(RequestStage::Suspended { attempt: self.attempt });
+            self.count_suspension();
         }
         taken
+    }
+
+    /// Proposes a suspension that frees the key. If a result arrives meanwhile, the machine starts a new attempt instead.
+    async fn free_key(&mut self, slot: &AttemptSlot, freed: FreedKey, awaiting: Awaiting) {
+        let mut messages: Vec<_> = freed.messages.into_iter().map(FlowMessage::from).collect();
+        messages.push(suspension(awaiting));
+        let bytes: usize = messages.iter().map(FlowMessage::encoded_len).sum();
+        if bytes > TURN_BYTES_MAX {
+            let text = format!(
+                "`cx.until` journals the fields of its object, which have {bytes} bytes, and the limit is {TURN_BYTES_MAX}: \
+                 move large fields into a `Map` or a `Log`"
+            );
+            let fault = AttemptFault::error(Failure::coded(413, TOO_LARGE, text));
+            return self.fail(fault, Some(Next::Fail(true)), || slot.is_alive()).await;
+        }
+
+        self.count(&messages);
+        if let Some(owner) = &mut self.owner {
+            owner.note_freed_key();
+        }
+        if let Some(object) = slot.target.exclusive_object() {
+            let wait = WaitId { incarnation: self.incarnation, attempt: self.attempt };
+            // This can drop the conditions of other flows.
+            let _ = catch(|| self.env.settings.conditions.insert(object, self.id, wait, freed.condition));
+        }
+        if submit_with_retries(&self.env, self.host_request(slot, messages, false), || slot.is_alive()).await {
+            self.count_suspension();
+        }
+    }
+
+    fn count_suspension(&self) {
+        self.env.metrics.flow_suspensions.increment(1);
+        self.log(RequestStage::Suspended { attempt: self.attempt });
     }
 
     fn host_request(&self, slot: &AttemptSlot, messages: Vec<FlowMessage>, is_idle: bool) -> HostRequest {
@@ -551,9 +586,18 @@ impl<P: Port> AttemptTask<P> {
     }
 }
 
+fn suspension(awaiting: Awaiting) -> FlowMessage {
+    let suspension = Suspension {
+        waiting_completions: awaiting.completions,
+        waiting_signals: awaiting.signals,
+        waiting_named_signals: awaiting.names,
+    };
+    RawMessage::new(Code::SUSPENSION, &suspension).into()
+}
+
 /// Returns whether a message does more than read the state or end the flow.
 fn has_effect(code: Code) -> bool {
-    !matches!(code, Code::GET_EAGER_STATE | Code::GET_EAGER_STATE_KEYS | Code::OUTPUT | Code::END)
+    !matches!(code, Code::GET_EAGER_STATE | Code::GET_EAGER_STATE_KEYS | Code::STILL_WAITING | Code::OUTPUT | Code::END)
 }
 
 /// Classifies the failure of an attempt.
@@ -627,8 +671,10 @@ fn poll<P: Port>(
         review.arm(is_review_due, cx);
     }
     let is_waiting = matches!(&progress, Ok(Progress::Pending { messages, waiting: Some(_) }) if messages.is_empty());
-    let mut is_idle =
-        is_waiting && !halt.has_begun() && (finding.is_some() || idle_timer.poll(containment, cx).is_ready());
+    let frees_key = is_waiting && attempt.frees_key();
+    let mut is_idle = is_waiting
+        && !halt.has_begun()
+        && (frees_key || finding.is_some() || idle_timer.poll(containment, cx).is_ready());
     if is_idle && let Some(latest) = catch(|| attempt.poll_before_suspension(cx)).transpose() {
         progress = latest;
     }
@@ -640,7 +686,8 @@ fn poll<P: Port>(
             }
             Some(ForeignWait::Tokio) => {
                 attempt.report_foreign_future();
-                is_idle = !keep(env, slot, idle_timer, cx);
+                // A flow that kept its key would wait for its condition in vain.
+                is_idle = frees_key || !keep(env, slot, idle_timer, cx);
             }
             Some(ForeignWait::Absent) => {}
         }

@@ -64,6 +64,7 @@ fn belongs_to_next(code: Code) -> bool {
             | Code::CLEAR_ALL_STATE
             | Code::RUN
             | Code::OUTPUT
+            | Code::STILL_WAITING
     )
 }
 

@@ -244,6 +244,7 @@ impl World {
             queue: queue.take(4).collect(),
             more: object.mailbox.len() > 4,
             holds_reads: false,
+            waits: Vec::new(),
             object: id,
         });
     }

@@ -5,6 +5,7 @@
 
 mod call;
 mod interact;
+mod key_wait;
 mod permit;
 mod plain;
 mod promise;
@@ -27,6 +28,7 @@ use crate::decoded::{DecodedFlow, StepEntry};
 use crate::history;
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::index::unique;
+use crate::rule::key_wait::Release;
 use crate::rule::{accept, cancel_outcome, complete, erasure, named_timer, notify, removal, signal, start, trace};
 use crate::txn::Txn;
 
@@ -45,6 +47,8 @@ struct AppendingAttempt {
     early_promise_ms: u64,
     /// The last Output of this append.
     output: Option<Output>,
+    /// Takes effect with the Suspension of this append.
+    release: Option<Release>,
 }
 
 /// The attempt's state after a message.
@@ -98,6 +102,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> 
         last_step,
         early_promise_ms: if may_be_early { append.early_promise_ms } else { 0 },
         output: None,
+        release: None,
     };
     attempt.row.idle_from = if append.is_idle && txn.has_level(history::IDLE_MARKS) { append.seen } else { 0 };
     let names_code = !append.version.is_empty();
@@ -176,6 +181,8 @@ fn step(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, message: FlowMessage)
             return Ok(Ok(AppendStep::Over));
         }
         Code::SUSPENSION => return suspend::suspension(txn, attempt, &raw),
+        Code::KEY_RETURN if txn.has_level(level::KEY_WAITS) => return key_wait::release(attempt, raw),
+        Code::STILL_WAITING if txn.has_level(level::KEY_WAITS) => return key_wait::still_waiting(txn, attempt, &raw),
         _ => {}
     }
     if quota::is_full(txn, &attempt.row) {
@@ -225,6 +232,7 @@ fn step(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, message: FlowMessage)
         Code::PEEK_PROMISE => promise::peek(txn, attempt, raw),
         Code::COMPLETE_PROMISE => promise::complete(txn, attempt, raw),
         Code::SLEEP => plain::sleep(txn, attempt, raw),
+        Code::KEY_RELEASE if txn.has_level(level::KEY_WAITS) => key_wait::release(attempt, raw),
         Code::CALL | Code::ONE_WAY_CALL => call::call(txn, attempt, raw, message.callee.map(|callee| *callee)),
         Code::SEND_SIGNAL => interact::send_signal(txn, attempt, raw),
         Code::COMPLETE_AWAKEABLE => interact::complete_awakeable(txn, attempt, raw),
@@ -295,9 +303,7 @@ fn end(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, removed: Removal) -> R
             return finish(txn, attempt, Outcome::failure(failure), EndCause::Flow);
         }
         // A later new version would create the row of a deleted object again.
-        if std::mem::take(&mut attempt.state_changed) {
-            state::bump(txn, attempt)?;
-        }
+        state::publish_now(txn, attempt)?;
         removal::carry_out(txn, attempt.id, &target, removed)?;
     }
     finish(txn, attempt, outcome, EndCause::Flow)
@@ -323,9 +329,7 @@ fn finish(
     outcome: Outcome,
     cause: EndCause,
 ) -> Result<(), ReadError> {
-    if std::mem::take(&mut attempt.state_changed) {
-        state::bump(txn, attempt)?;
-    }
+    state::publish_now(txn, attempt)?;
     complete::complete(txn, attempt.id, &attempt.row, outcome, cause, Record::Retained)
 }
 

@@ -278,7 +278,7 @@ fn add_placeholder(txn: &mut Txn<'_>, call: &ImportedCall) -> Result<Answer, Rea
         && import_source::mark(txn, &object)?.is_none()
     {
         let row = txn.get::<Objects>(&object)?;
-        if row.as_ref().is_some_and(|row| has_own_state(row) || !row.is_idle()) {
+        if row.as_ref().is_some_and(|row| has_own_state(row) || !row.is_unused()) {
             return Ok(in_use(object));
         }
         txn.put::<AwayKeys>(&(object.clone(), MARK), &AwayKeyRow::default());

@@ -171,7 +171,7 @@ fn accept_flow(txn: &mut Txn<'_>, id: InvocationId, invoke: Invoke, target: Targ
     let exclusive = target.exclusive_object().map(|object| (object, target.clone()));
     let mut row = Box::new(record_with(txn, id, &invoke, target, &input));
     if let Some((object, target)) = exclusive {
-        let state = txn.get::<Objects>(&object)?.unwrap_or_default();
+        let state = mailbox::open(txn, &object)?;
         let is_busy = !state.is_idle();
         let work = first_work(id, invoke, target, &row);
         mailbox::push(txn, object, state, &mut row, work);

@@ -33,6 +33,7 @@ pub(crate) fn update_owner(row: &mut InvocationRow, reported: Option<Box<ResultO
                 known.needs_life = known.lives.is_empty() && (known.needs_life || reported.needs_life);
                 known.has_seen_state |= reported.has_seen_state;
             }
+            known.has_freed_key |= reported.as_ref().is_some_and(|owner| owner.has_freed_key);
             known.has_no_effects &= reported.is_some_and(|owner| owner.has_no_effects);
         }
         (unknown, reported) => *unknown = reported,

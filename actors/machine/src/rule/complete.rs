@@ -15,8 +15,8 @@ use abide_model::view::ReadError;
 use super::journal_packing::{self, RetainedJournal};
 use super::sleeps::OpenSleeps;
 use super::{
-    collection, dead_letter, edit, erasure, expiry, idempotency, mailbox, named_timer, notify, permit, prepared,
-    retained_result, start, trace, transaction_part,
+    collection, dead_letter, edit, erasure, expiry, idempotency, key_wait, mailbox, named_timer, notify, permit,
+    prepared, retained_result, start, trace, transaction_part,
 };
 use crate::history;
 use crate::txn::Txn;
@@ -89,6 +89,9 @@ pub(crate) fn end(
     forget_timers(txn, id, row)?;
     if row.is_timer {
         named_timer::forget(txn, id, row)?;
+    }
+    if row.is_key_waiter {
+        key_wait::forget(txn, id, row)?;
     }
     permit::release_all(txn, id, row);
     if row.moves_collections

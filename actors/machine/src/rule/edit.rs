@@ -196,7 +196,7 @@ fn removes_collection_of_run(
 /// Removes the row of an object that an edit left without fields, unless the object is still in use.
 pub(crate) fn forget_emptied(txn: &mut Txn<'_>, object: &ObjectId) -> Result<(), ReadError> {
     match txn.get::<Objects>(object)? {
-        Some(row) if row.is_idle() => state::forget_row(txn, object, &row),
+        Some(row) if row.is_unused() => state::forget_row(txn, object, &row),
         _ => {}
     }
     Ok(())

@@ -11,7 +11,7 @@
 //! | an invocation of any priority enters another mailbox | unchanged |
 //! | a restore must reserve unique values, and the holder is a turn that has not started | the restore |
 //! | a waiting invocation leaves | unchanged; the empty slot is skipped later |
-//! | the holder leaves | the oldest invocation of the highest priority, or none |
+//! | the holder leaves | a due [waiter](super::key_wait), else the oldest invocation of the highest priority, or none |
 //!
 //! Consecutive edits of an object run in one command, which also skips the cancelled invocations before the next
 //! holder. Such a command therefore grows with the mailbox.
@@ -30,7 +30,7 @@ use bytes::Bytes;
 use super::complete::{self, EndCause, Record};
 use super::control::kept;
 use super::edit::restore::StateRestore;
-use super::{edit, start};
+use super::{edit, key_wait, start};
 use crate::history;
 use crate::txn::Txn;
 
@@ -99,6 +99,18 @@ pub(crate) fn save(txn: &mut Txn<'_>, object: &ObjectId, state: &mut ObjectRow) 
     txn.put::<Objects>(object, state);
 }
 
+/// Returns the row of an object for an invocation that enters its mailbox.
+///
+/// An earlier message of this command may have changed the idle object. Its due waiters then get the key first.
+#[inline]
+pub(crate) fn open(txn: &mut Txn<'_>, object: &ObjectId) -> Result<ObjectRow, ReadError> {
+    let mut state = txn.get::<Objects>(object)?.unwrap_or_default();
+    if state.is_idle() {
+        key_wait::offer_key(txn, object, &mut state, None)?;
+    }
+    Ok(state)
+}
+
 /// Puts an accepted invocation after all others of its class and its object, and starts it when the object is idle.
 pub(crate) fn enqueue(
     txn: &mut Txn<'_>,
@@ -107,7 +119,7 @@ pub(crate) fn enqueue(
     row: &mut InvocationRow,
     work: Work,
 ) -> Result<(), ReadError> {
-    let state = txn.get::<Objects>(&object)?.unwrap_or_default();
+    let state = open(txn, &object)?;
     let idle = state.is_idle();
     let form = work.target.form();
     if form == Form::Edit {
@@ -155,15 +167,7 @@ fn enqueue_edit(
 
 /// Gives `work` the last place of its class, and the key if that is free. The caller writes `row`.
 pub(crate) fn push(txn: &mut Txn<'_>, object: ObjectId, mut state: ObjectRow, row: &mut InvocationRow, work: Work) {
-    let idle = state.is_idle();
-    let class = work.target.class();
-    let mut lane = state.lane(class);
-    let place = MailboxPosition { class, seq: lane.tail };
-    lane.tail += 1;
-    state.set_lane(class, lane);
-    if idle {
-        state.set_holding(class);
-    }
+    let place = add_slot(&mut state, work.target.class());
     save(txn, &object, &mut state);
     put(txn, &object, place, work.id);
     row.mailbox_seq = Some(place.seq);
@@ -172,6 +176,38 @@ pub(crate) fn push(txn: &mut Txn<'_>, object: ObjectId, mut state: ObjectRow, ro
     if work.target.form() != Form::Edit {
         txn.emit(Effect::Enqueued { object, work });
     }
+}
+
+/// Adds the last place of `class`, which has the key if that is free.
+#[inline]
+fn add_slot(state: &mut ObjectRow, class: Priority) -> MailboxPosition {
+    if state.is_idle() {
+        state.set_holding(class);
+    }
+    let mut lane = state.lane(class);
+    let place = MailboxPosition { class, seq: lane.tail };
+    lane.tail += 1;
+    state.set_lane(class, lane);
+    place
+}
+
+/// Makes a flow without a place the holder, in the slot that the last one has `left` or in an empty mailbox. The caller
+/// writes `row`.
+pub(crate) fn take_key(
+    txn: &mut Txn<'_>,
+    object: &ObjectId,
+    state: &mut ObjectRow,
+    id: InvocationId,
+    row: &mut InvocationRow,
+    left: Option<MailboxPosition>,
+) {
+    debug_assert!(row.mailbox_seq.is_none() && state.holder() == left, "the flow or the key is taken");
+    let target = row.target.get_or_insert_default();
+    let place = left.unwrap_or_else(|| add_slot(state, target.class()));
+    target.set_priority(place.class);
+    row.mailbox_seq = Some(place.seq);
+    save(txn, object, state);
+    put(txn, object, place, id);
 }
 
 /// Removes the invocation at `place` and passes the key on if it held it.
@@ -190,7 +226,12 @@ pub(crate) fn leave(
     }
     let mut emptied = false;
     // An edit or a refused restart ends within this command, so the key can pass through several holders.
-    while let Some((next, id)) = advance(txn, object, &mut state)? {
+    loop {
+        let left = state.holder();
+        if key_wait::offer_key(txn, object, &mut state, left)? {
+            return Ok(());
+        }
+        let Some((next, id)) = advance(txn, object, &mut state)? else { break };
         save(txn, object, &mut state);
         let mut row = txn
             .get::<Invocations>(&id)?
@@ -225,7 +266,8 @@ pub(crate) fn leave(
         }
         return Ok(());
     }
-    if state.is_stateless() && state.collections.is_empty() && txn.has_level(history::NO_EMPTY_OBJECTS) {
+    let is_empty = state.is_stateless() && state.collections.is_empty() && state.waiters.is_empty();
+    if is_empty && txn.has_level(history::NO_EMPTY_OBJECTS) {
         if state.crowded {
             txn.delete::<CrowdedMailboxes>(object);
         }

@@ -1,7 +1,7 @@
 //! Deletes objects, and applies the [`Removal`] of an invocation that succeeds.
 //!
 //! The row of a deleted object holds the bounds of its mailbox. It therefore stays, with [`ObjectRow::deleted`], until
-//! the mailbox is empty.
+//! the mailbox is empty and no flow waits for a condition.
 //!
 //! [`ObjectRow::deleted`]: abide_model::table::ObjectRow::deleted
 
@@ -36,7 +36,7 @@ pub(crate) fn carry_out(
 pub(crate) fn delete(txn: &mut Txn<'_>, object: &ObjectId) -> Result<(), ReadError> {
     state::clear(txn, object)?;
     let Some(mut row) = txn.get::<Objects>(object)? else { return Ok(()) };
-    if row.is_idle() {
+    if row.is_unused() {
         state::forget_row(txn, object, &row);
     } else {
         collection::remove_unbound_of(txn, object, &mut row);

@@ -12,12 +12,15 @@ use abide_model::table::{
 use abide_model::trace::SpanOutcome;
 use abide_model::view::ReadError;
 
-use super::{permit, retries, trace};
+use super::{key_wait, permit, retries, trace};
 use crate::history;
 use crate::txn::Txn;
 
 /// Makes the next attempt of `id` due. Attempts are numbered so that late messages from an older one can be dropped.
 pub(crate) fn start(txn: &mut Txn<'_>, id: InvocationId, row: &mut InvocationRow) {
+    if row.has_freed_key() {
+        return key_wait::wake(txn, id, row);
+    }
     make_due(txn, id, row);
     txn.put::<Invocations>(&id, row);
 }

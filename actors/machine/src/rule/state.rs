@@ -10,7 +10,7 @@
 //! | when the state's expiry is due | result |
 //! |---|---|
 //! | the state has changed meanwhile | the expiry moves to the new time, so it moves once per TTL and not per change |
-//! | an invocation is queued or active | the expiry moves by one TTL |
+//! | an invocation is queued, active or waits for a condition | the expiry moves by one TTL |
 //! | otherwise | all fields and the object's row are removed |
 
 use abide_model::command::{FieldChange, StateVersion};
@@ -24,6 +24,7 @@ use abide_model::table::{
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
+use super::key_wait::Review;
 use super::{caller, collection, expiry, repeating_timer, state_size};
 use crate::history;
 use crate::txn::Txn;
@@ -160,6 +161,9 @@ pub(crate) fn set_version(
 ) {
     row.state = Some(version);
     row.deleted = false;
+    if row.due_waiter().is_some() {
+        txn.key_reviews.push(Review::Changed(object.clone()));
+    }
     row.state_ttl_ms = ttl_ms;
     row.expires_at = if ttl_ms == 0 { 0 } else { txn.now().plus(ttl_ms).0 };
     // An early entry is rescheduled when it is due, but a late one must move now.
@@ -196,7 +200,7 @@ pub(crate) fn forget_row(txn: &mut Txn<'_>, object: &ObjectId, row: &ObjectRow) 
 pub(crate) fn expire(txn: &mut Txn<'_>, object: &ObjectId, due: Millis) -> Result<usize, ReadError> {
     let Some(mut row) = txn.get::<Objects>(object)?.filter(|row| row.expiry_due == due.0) else { return Ok(0) };
     let run = InvocationId::workflow(&object.service, &object.key);
-    let busy = !row.is_idle() || txn.get::<Invocations>(&run)?.is_some();
+    let busy = !row.is_unused() || txn.get::<Invocations>(&run)?.is_some();
     if row.expires_at <= txn.now().0 && busy {
         row.expires_at = txn.now().plus(row.state_ttl_ms.max(1)).0;
     }

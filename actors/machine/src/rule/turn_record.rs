@@ -7,7 +7,7 @@ use abide_model::table::ObjectRow;
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
-use super::{caller, collection, route, state};
+use super::{caller, collection, key_wait, route, state};
 use crate::history;
 use crate::txn::Txn;
 
@@ -30,6 +30,7 @@ pub(crate) fn commit(
         }
         caller::attribute(&mut state, caller_name);
         let version = state.version().next(ActivationId(turn.activation));
+        key_wait::note_false(&mut state, &turn.still_waiting, version);
         state::set_version(txn, object, state, version, ttl_ms);
     }
     let mut cancels = turn.cancels.iter();

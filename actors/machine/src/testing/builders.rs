@@ -178,6 +178,7 @@ pub(crate) fn record(id: InvocationId, accept: Option<Invoke>, base: StateVersio
         cancels: Vec::new(),
         removal: None,
         unique: Vec::new(),
+        still_waiting: Vec::new(),
         collections: Vec::new(),
     }
 }

@@ -119,6 +119,11 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         let lanes = [bounds.high, bounds.low];
         assert!(lanes.iter().flatten().all(|lane| !lane.is_empty()), "an empty lane of {object} is kept");
         assert!(!bounds.is_idle() || bounds.holding() == Priority::Normal, "{object} is idle: {bounds:?}");
+        assert!(!bounds.is_idle() || bounds.due_waiter().is_none(), "a waiter of {object} is not asked: {bounds:?}");
+        for waiter in &bounds.waiters {
+            let id = InvocationId::from_bytes(&waiter.invocation).unwrap();
+            assert!(invocations.contains_key(&id), "{id} has ended, and still waits for {object}");
+        }
     }
     let mut held = BTreeSet::new();
     for ((number, _), row) in rows.all::<AwaitingErasure>() {
@@ -137,7 +142,13 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
         let scheduled = matches!(row.status, Some(Status::Scheduled(_)));
         let postponed = row.target.as_ref().unwrap().part.as_ref().is_some_and(|part| part.is_first())
             && matches!(row.status, Some(Status::BackingOff(_) | Status::Paused(_)));
-        assert_eq!(queues, exclusive && !scheduled && !postponed, "{id} is where its kind does not belong");
+        let is_outside = scheduled || postponed || row.has_freed_key();
+        assert_eq!(queues, exclusive && !is_outside, "{id} is where its kind does not belong");
+        let object = row.target.as_ref().unwrap().exclusive_object().and_then(|object| objects.get(&object));
+        let listed = object.map_or(0, |it| it.waiters.iter().filter(|it| *it.invocation == id.to_bytes()).count());
+        assert_eq!(listed, usize::from(row.is_key_waiter), "{id} and the waiters of its object do not match");
+        let rests = matches!(row.status, Some(Status::Suspended(_) | Status::Paused(_)));
+        assert!(rests || !row.has_freed_key(), "{id} runs without its key");
         assert!(row.status.is_some());
         let is_edit = row.target.as_ref().unwrap().form() == Form::Edit && !row.is_prepared();
         assert!(

@@ -16,6 +16,7 @@ fn golden_bytes() {
         cancels: Vec::new(),
         removal: None,
         unique: Vec::new(),
+        still_waiting: Vec::new(),
         collections: Vec::new(),
     };
     let entry = Entry {

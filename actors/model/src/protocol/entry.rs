@@ -10,6 +10,7 @@ use super::{
 };
 use crate::codec::CodecError;
 use crate::collection::{ReadEntries, WriteEntries};
+use crate::key_wait::KeyRelease;
 use crate::permit::PermitRequest;
 
 /// A journal entry with its decoded payload. Each command is named after its [`Code`].
@@ -39,6 +40,7 @@ pub enum DecodedEntry {
     WriteEntries(WriteEntries),
     Acquire(PermitRequest),
     Gate(PlainCommand),
+    KeyRelease(KeyRelease),
     /// A completion or a signal. All of them have the same payload.
     Notification(Notification),
     /// A custom command, or a message that no journal stores.
@@ -76,6 +78,7 @@ impl DecodedEntry {
             Code::WRITE_ENTRIES => Self::WriteEntries(message.decode()?),
             Code::ACQUIRE => Self::Acquire(message.decode()?),
             Code::GATE => Self::Gate(message.decode()?),
+            Code::KEY_RELEASE => Self::KeyRelease(message.decode()?),
             code if code.is_notification() => Self::Notification(message.decode()?),
             _ => Self::Other,
         })

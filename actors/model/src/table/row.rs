@@ -6,6 +6,7 @@ use prost::Message;
 use crate::collection::CollectionRow;
 use crate::command::{Form, Holder, Invoke, Next, Outcome, Priority, ScheduleDefinition, Sink, StateVersion, Target};
 use crate::id::Millis;
+use crate::key_wait::KeyWaiter;
 use crate::permit::PermitClaim;
 use crate::protocol::{Code, Failure, Header, NotificationId, PromiseResult, RawMessage};
 use crate::trace::TraceRow;
@@ -221,6 +222,9 @@ pub struct InvocationRow {
     /// Whether this restart has removed a dead letter, so it must leave one if it cannot continue. Since level 17.
     #[prost(bool, tag = "66")]
     pub replaces_letter: bool,
+    /// Whether it is among the [`ObjectRow::waiters`] of its object. Since level 17.
+    #[prost(bool, tag = "49")]
+    pub is_key_waiter: bool,
     /// Since level 14.
     #[prost(enumeration = "crate::import::Absence", tag = "80")]
     pub absence: i32,
@@ -301,6 +305,13 @@ impl InvocationRow {
     pub fn is_prepared(&self) -> bool {
         matches!(self.status, Some(Status::Suspended(_)))
             && self.target.as_ref().is_some_and(|target| target.form() != Form::Flow)
+    }
+
+    /// Returns whether it is an exclusive flow that has freed its key, and must get it back before its next attempt.
+    #[inline]
+    #[must_use]
+    pub fn has_freed_key(&self) -> bool {
+        self.is_key_waiter && self.mailbox_seq.is_none()
     }
 
     /// Returns whether it may have done work, so a restore of its object must not overtake it. Any started flow may
@@ -792,6 +803,9 @@ pub struct ObjectRow {
     /// Identifies the state until its removal, or is 0 while no result names it. Since level 14.
     #[prost(fixed64, tag = "21")]
     pub life: u64,
+    /// The flows that have freed the key for a condition, in the order of their waits. Since level 17.
+    #[prost(message, repeated, tag = "22")]
+    pub waiters: Vec<KeyWaiter>,
 }
 
 impl ObjectRow {
@@ -799,6 +813,19 @@ impl ObjectRow {
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.head == self.tail && self.high.is_none() && self.low.is_none()
+    }
+
+    /// Returns whether no unfinished exclusive invocation needs this row.
+    #[must_use]
+    pub fn is_unused(&self) -> bool {
+        self.is_idle() && self.waiters.is_empty()
+    }
+
+    /// Returns the first waiter that must get the key before the next message.
+    #[inline]
+    #[must_use]
+    pub fn due_waiter(&self) -> Option<&KeyWaiter> {
+        self.waiters.iter().find(|waiter| waiter.false_at != Some(self.version()))
     }
 
     #[must_use]

@@ -62,8 +62,20 @@ pub(super) fn object(
     }
     let version = row.version();
     let holds_reads = row.holds_reads;
+    let waits = row.waiters.iter().map(|waiter| waiter.wait).collect();
     let collections = collections(view, &object, row, false)?;
-    Ok(HostEvent::Activated { object, loader, activation, version, fields, collections, queue, more, holds_reads })
+    Ok(HostEvent::Activated {
+        object,
+        loader,
+        activation,
+        version,
+        fields,
+        collections,
+        queue,
+        more,
+        holds_reads,
+        waits,
+    })
 }
 
 /// Returns the turn that holds the key of `object`, if it is at `position` and needs no further event to run.

@@ -515,12 +515,13 @@ fn is_own_result(request: &GuardedRequest, outcome: &Outcome) -> bool {
 
 /// Returns whether a result may hold data that the check at the handler's start did not cover.
 ///
-/// Only a shared flow sees the later writes of other callers. A forwarded duplicate joins an active invocation without
-/// any check.
+/// Only a shared flow, or one that has freed its key, sees the later writes of other callers. A forwarded duplicate
+/// joins an active invocation without any check.
 fn needs_second_check(request: &GuardedRequest, outcome: &Outcome) -> bool {
     let target = &request.target;
     let is_shared_flow = target.form() == Form::Flow && target.access() == Access::Shared && target.key.is_some();
-    !is_own_result(request, outcome) || (is_shared_flow && !holds_no_data(outcome))
+    let sees_later_writes = is_shared_flow || outcome.owner.as_ref().is_some_and(|owner| owner.has_freed_key);
+    !is_own_result(request, outcome) || (sees_later_writes && !holds_no_data(outcome))
 }
 
 /// Returns whether a failure has only the word by which clients recognize a cancellation or a kill.

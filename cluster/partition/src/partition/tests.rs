@@ -120,6 +120,7 @@ fn turn(n: u128, base: StateVersion, value: &str) -> Command {
         cancels: Vec::new(),
         removal: None,
         unique: Vec::new(),
+        still_waiting: Vec::new(),
         collections: Vec::new(),
     };
     Command::new(Body::Turn(turn))

@@ -69,6 +69,7 @@ mod timers;
 mod trace_context;
 mod transactions;
 mod unordered;
+mod until;
 mod values;
 mod watches;
 mod webhooks;

@@ -253,6 +253,7 @@ fn describe_command(command: DecodedEntry) -> Option<String> {
         DecodedEntry::AttachInvocation(target) => format!("attach to {}", target.invocation_id),
         DecodedEntry::GetInvocationOutput(target) => format!("look at the output of {}", target.invocation_id),
         DecodedEntry::Acquire(request) => format!("wait for limit `{}`", request.limit.name),
+        DecodedEntry::KeyRelease(release) => format!("wait for the condition at {}", release.place),
         DecodedEntry::Output(output) => match output.result {
             Some(OutputResult::Failure(_)) => "a failure".to_owned(),
             Some(OutputResult::Value(_)) => "a result".to_owned(),

@@ -21,6 +21,7 @@ mod handled;
 mod helpers;
 mod history;
 mod inner;
+mod key_waits;
 mod last_retries;
 mod lost_steps;
 mod mistakes;
@@ -51,6 +52,7 @@ use std::task::Waker;
 use abide_model::command::Next;
 use abide_model::erasure::Removal;
 use abide_model::id::{AwakeableToken, InvocationId, Millis};
+use abide_model::level;
 use abide_model::protocol::{
     Code, Failure, Header, Input, NotificationId, NotificationResult, Output, OutputResult, RawMessage, SIGNAL_CANCEL,
     SendSignal, SignalId, SignalResult, Sleep, Value, Void,
@@ -78,6 +80,9 @@ pub use gates::RehearsalReport;
 use handled::HandledResults;
 pub(crate) use helpers::ObjectAddress;
 use inner::InnerCommands;
+pub use key_waits::FreedKey;
+pub(crate) use key_waits::KeyProbe;
+use key_waits::KeyWaits;
 use mistakes::FlowMistakes;
 use observation::Observation;
 pub(crate) use operations::{OpId, OpResult};
@@ -123,6 +128,8 @@ pub(crate) struct FlowFacts {
     /// Answers queries. An attempt outside of a host has none.
     pub(crate) queries: Option<Rc<QuerySlot>>,
     shared: bool,
+    /// Whether [`level::KEY_WAITS`] is in force.
+    may_free_key: bool,
     clock: Rc<dyn Clock>,
 }
 
@@ -148,6 +155,7 @@ pub(crate) struct Replay {
     /// The latest borrow since the state was last seen.
     object_borrow: Option<ObjectBorrow>,
     entries: FlowEntries,
+    key_waits: Option<Box<KeyWaits>>,
     errors: Option<Box<errors::ReceivedErrors>>,
     steps: StepStarts,
     postponed: Postponements,
@@ -202,6 +210,7 @@ impl Replay {
             workflow: kind == Kind::Workflow,
             queries: start.queries,
             shared: start.shared,
+            may_free_key: start.level.has(level::KEY_WAITS),
             clock: start.clock,
         };
         let mut replay = Self {
@@ -215,6 +224,7 @@ impl Replay {
             object: None,
             object_borrow: None,
             entries: FlowEntries::default(),
+            key_waits: None,
             errors: None,
             steps: StepStarts::default(),
             postponed: Postponements::default(),
@@ -238,7 +248,7 @@ impl Replay {
         };
         for (message, index) in rows {
             if message.code.is_notification() {
-                replay.results.push(ResultEvent::decode(index, &message).map_err(malformed)?);
+                replay.queue_result(ResultEvent::decode(index, &message).map_err(malformed)?);
             } else {
                 replay.read_mark(index, &message);
                 replay.queue_command(RecordedCommand { index, message }).map_err(malformed)?;
@@ -267,10 +277,14 @@ impl Replay {
                 self.note_acquire(&command);
                 self.journal.push(command);
             }
-            Code::READ_ENTRIES => self.entries.push_read(command),
+            Code::READ_ENTRIES => self.queue_entries(command),
             Code::WRITE_ENTRIES => {
-                self.entries.push_write(command.clone());
+                self.queue_entries(command.clone());
                 self.journal.push(command);
+            }
+            Code::KEY_RELEASE => {
+                self.journal.push(command);
+                self.queue_segment();
             }
             _ => self.journal.push(command),
         }
@@ -295,7 +309,7 @@ impl Replay {
                 event.result = event.result.map(|_| NotificationResult::Void(Void {})).map_err(|_| Failure::default());
                 event.is_unloaded = true;
             }
-            self.results.push(event);
+            self.queue_result(event);
         }
         Ok(())
     }
@@ -414,8 +428,8 @@ impl Replay {
         self.outgoing.record_cause(failure);
     }
 
-    /// Ends the journal.
-    pub(super) fn end(&mut self, result: HandlerResult) {
+    /// Ends the journal. `still_waiting` describes the final state, so it follows all writes.
+    pub(super) fn end(&mut self, result: HandlerResult, still_waiting: Option<RawMessage>) {
         let result = match result {
             Ok(content) => OutputResult::Value(Value { content }),
             Err(failure) => OutputResult::Failure(self.outgoing.inherit_metadata(failure)),
@@ -425,10 +439,13 @@ impl Replay {
         if self.failure.is_some() {
             return;
         }
-        match self.journal.mismatch(mismatch::ended_early) {
-            Some(failure) => self.fail(failure, None),
-            None => self.outgoing.emit_end(),
+        if let Some(failure) = self.journal.mismatch(mismatch::ended_early) {
+            return self.fail(failure, None);
         }
+        if let Some(message) = still_waiting {
+            self.outgoing.emit(message);
+        }
+        self.outgoing.emit_end();
     }
 
     /// Ends the attempt after the current poll. The first failure wins.
@@ -557,6 +574,7 @@ impl Replay {
         }
         self.check_abandoned(id);
         self.ops.abandon(id);
+        self.end_key_wait(id);
         self.permits.live.completed(id, false);
     }
 
@@ -568,6 +586,8 @@ impl Replay {
             // The result may change which steps the code polls.
             self.failures.expire_probe();
             self.permits.polls.expire_probe();
+            self.expire_key_probe();
+            self.end_key_wait(id);
         }
         self.end_wait();
     }

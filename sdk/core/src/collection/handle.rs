@@ -1,7 +1,7 @@
 //! The untyped state of one map or log: its id, its counters and its changes since the last save.
 
 use std::borrow::Cow;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use abide_model::collection::{
     CollectionChange, CollectionHead, CollectionId, EntryAnswer, EntryChange, EntryQuery, KEY_END, QueryKind,
@@ -43,6 +43,15 @@ pub(super) enum FieldEntries<'a> {
 /// Shared with the report of a save, which receives the object only by reference.
 #[derive(Clone)]
 pub(crate) struct CollectionHandle(Arc<Mutex<CollectionState>>);
+
+/// Shows whether the code still has a collection.
+pub(crate) struct WeakHandle(Weak<Mutex<CollectionState>>);
+
+impl WeakHandle {
+    pub(crate) fn upgrade(&self) -> Option<CollectionHandle> {
+        self.0.upgrade().map(CollectionHandle)
+    }
+}
 
 #[derive(Clone, Default)]
 pub(crate) struct CollectionState {
@@ -192,6 +201,10 @@ impl CollectionHandle {
     pub(crate) fn copy_if_due(&self) -> Option<Self> {
         let state = Some(self.lock()).filter(|state| state.is_due())?;
         Some(Self(Arc::new(Mutex::new(CollectionState { conversion: Conversion::Chunk, ..state.clone() }))))
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakHandle {
+        WeakHandle(Arc::downgrade(&self.0))
     }
 
     pub(crate) fn is(&self, other: &Self) -> bool {

@@ -73,6 +73,10 @@ impl Instance for ObservedInstance {
         self.inner.authorize(handler, request)
     }
 
+    fn visit(&self, visit: &mut dyn FnMut(&mut dyn std::any::Any)) {
+        self.inner.visit(visit);
+    }
+
     fn turn(&mut self, handler: usize, cx: &mut Turn, input: Bytes) -> HandlerResult {
         check_start(self.code.descriptor(), handler, cx.key());
         self.inner.turn(handler, cx, input)

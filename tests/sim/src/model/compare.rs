@@ -225,6 +225,7 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         handled_len: 0,
         lost_len: 0,
         is_cancelled_at_rest: false,
+        is_key_waiter: false,
         input_checksum: 0,
         digest: inv.terms.digest.0,
     }

@@ -104,8 +104,13 @@ pub(super) fn publish(txn: &mut Txn<'_>, attempt: &AppendingAttempt) -> Result<(
     if attempt.state_changed { bump(txn, attempt) } else { Ok(()) }
 }
 
+/// Like [`publish`], before the append has ended.
+pub(super) fn publish_now(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt) -> Result<(), ReadError> {
+    if std::mem::take(&mut attempt.state_changed) { bump(txn, attempt) } else { Ok(()) }
+}
+
 /// Gives the object a new version.
-pub(super) fn bump(txn: &mut Txn<'_>, attempt: &AppendingAttempt) -> Result<(), ReadError> {
+fn bump(txn: &mut Txn<'_>, attempt: &AppendingAttempt) -> Result<(), ReadError> {
     let Some(object) = &attempt.object else { return Ok(()) };
     state::publish(txn, object, attempt.row.state_ttl_ms, &attempt.row.caller)
 }

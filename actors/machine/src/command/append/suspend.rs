@@ -6,10 +6,10 @@ use abide_model::table::{Awaiting, Status};
 use abide_model::trace::SpanOutcome;
 use abide_model::view::ReadError;
 
-use super::{AppendStep, AppendingAttempt, StepResult, Violation, finish};
+use super::{AppendStep, AppendingAttempt, StepResult, Violation, finish, state};
 use crate::rule::complete::EndCause;
 use crate::rule::control::kept;
-use crate::rule::{permit, replay_boundary, retries, start, trace};
+use crate::rule::{key_wait, permit, replay_boundary, retries, start, trace};
 use crate::txn::Txn;
 
 pub(super) fn suspension(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: &RawMessage) -> StepResult {
@@ -33,12 +33,19 @@ pub(super) fn suspension(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw:
     if can_continue {
         replay_boundary::record_seen(txn, attempt.id, &mut attempt.row, attempt.seen)?;
         start::start(txn, attempt.id, &mut attempt.row);
+        return Ok(Ok(AppendStep::Over));
+    }
+    // The retry of a step that waits for a permit has not run yet.
+    if !permit::is_step_claiming(&attempt.row, &awaiting.completions) {
+        attempt.row.failures = 0;
+    }
+    if let Some(release) = attempt.release.take()
+        && let Some(object) = attempt.object.clone()
+    {
+        state::publish_now(txn, attempt)?;
+        key_wait::free_key(txn, &object, attempt.id, &mut attempt.row, release, awaiting)?;
     } else {
         replay_boundary::record_all(txn, &mut attempt.row);
-        // The retry of a step that waits for a permit has not run yet.
-        if !permit::is_step_claiming(&attempt.row, &awaiting.completions) {
-            attempt.row.failures = 0;
-        }
         start::rest(txn, attempt.id, &mut attempt.row, Status::Suspended(awaiting));
     }
     Ok(Ok(AppendStep::Over))

@@ -175,6 +175,11 @@ fn copy(
                 "entry {index} of {id} took a permit, which has returned: keep at most {index} entries"
             )));
         }
+        if index < keep && message.code == Code::KEY_RELEASE {
+            return Ok(Err(format!(
+                "entry {index} of {id} freed the key, and other handlers have run since: keep at most {index} entries"
+            )));
+        }
         // A replay would write with the counters of that time.
         if index < keep && matches!(message.code, Code::READ_ENTRIES | Code::WRITE_ENTRIES) {
             return Ok(Err(format!(

@@ -324,7 +324,7 @@ pub(crate) fn expire(txn: &mut Txn<'_>, object: &ObjectId, id: CollectionId) -> 
     let found = row.collections.iter().position(|staged| staged.id == id && due.contains(&staged.staged_until));
     let Some(place) = found else { return Ok(()) };
     collection::remove(txn, object, &row.collections.remove(place));
-    if row.is_stateless() && row.collections.is_empty() && row.is_idle() {
+    if row.is_stateless() && row.collections.is_empty() && row.is_unused() {
         txn.delete::<Objects>(object);
     } else {
         txn.put::<Objects>(object, &row);

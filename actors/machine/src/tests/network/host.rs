@@ -190,6 +190,7 @@ impl Activation {
             cancels: Vec::new(),
             removal: None,
             unique: Vec::new(),
+            still_waiting: Vec::new(),
             collections: Vec::new(),
         }
     }

@@ -174,7 +174,16 @@ pub(super) fn steps(
         let is_repeated = depth > 0 && matches!(entry.kind.as_str(), "Input" | "Output");
         shown.contains(&entry.index) && !is_repeated && (!entry.is_notification() || entry.signal.is_some())
     };
-    entries.iter().filter(is_shown).map(move |command| step(command, &results, may_be_open, depth))
+    entries.iter().filter(is_shown).map(move |command| {
+        let mut step = step(command, &results, may_be_open, depth);
+        // The wait for a condition has no result, so it lasts until the next entry.
+        if command.kind == "KeyRelease"
+            && let Some(next) = entries.iter().find(|entry| entry.index > command.index)
+        {
+            step.end = StepEnd::At(next.appended_at);
+        }
+        step
+    })
 }
 
 fn step(command: &JournalEntry, results: &HashMap<u32, &JournalEntry>, may_be_open: bool, depth: usize) -> Step {
@@ -330,6 +339,7 @@ fn describe(entry: &JournalEntry) -> (&str, SpentOn) {
         "ReadEntries" => ("Get", SpentOn::Code),
         "WriteEntries" => ("Change", SpentOn::Code),
         "Acquire" => ("Wait for", SpentOn::Limits),
+        "KeyRelease" => ("Free the key until", SpentOn::Signals),
         "ClearState" => ("Clear", SpentOn::Code),
         "ClearAllState" => ("Clear all state", SpentOn::Code),
         "GetPromise" => ("Wait for promise", SpentOn::Signals),

@@ -39,8 +39,10 @@ pub(super) struct FlowEntries {
     late: BTreeMap<QueryKey, EntryAnswer>,
     /// Whether this attempt has emitted a write, which outdates all recorded reads.
     has_written: bool,
-    /// The number of collections that this attempt has created.
+    /// The number of collections that this attempt has created, and of the reads in earlier segments.
     created: u64,
+    /// Whether new reads wait for another message, because the flow may drop their outcome.
+    defers_reads: bool,
     /// The journaled collections whose fields the code no longer has.
     removed: BTreeSet<CollectionId>,
     /// Present only in a shared flow whose struct has collections.
@@ -60,12 +62,20 @@ impl FlowEntries {
         self.shared.as_deref_mut()
     }
 
-    pub(super) fn push_read(&mut self, read: RecordedCommand) {
-        self.reads.push(read);
+    pub(super) fn source(&self) -> Option<&EntrySource> {
+        self.source.as_ref()
     }
 
-    pub(super) fn push_write(&mut self, write: RecordedCommand) {
-        self.writes.push(write);
+    /// Adds a journaled read or write.
+    pub(super) fn push(&mut self, command: RecordedCommand) {
+        if command.message.code == Code::READ_ENTRIES { self.reads.push(command) } else { self.writes.push(command) }
+    }
+
+    /// Replaces the journaled reads and writes, because other handlers have changed the collections in between.
+    pub(super) fn begin_segment(&mut self, commands: Vec<RecordedCommand>) {
+        let created = self.created + self.reads.all().len() as u64;
+        *self = Self { source: self.source.take(), created, ..Self::default() };
+        commands.into_iter().for_each(|command| self.push(command));
     }
 
     pub(super) fn has_writes(&self) -> bool {
@@ -87,6 +97,10 @@ fn read_source(source: Option<&EntrySource>, query: &EntryQuery) -> Result<Entry
 impl Replay {
     pub(in crate::attempt) fn set_source(&mut self, source: Option<EntrySource>) {
         self.entries.source = source;
+    }
+
+    pub(crate) fn defer_reads(&mut self, defers: bool) {
+        self.entries.defers_reads = defers;
     }
 
     /// Drops the journaled writes that change only `removed` collections.
@@ -155,6 +169,9 @@ impl Replay {
 
     /// Answers a read that the journal does not have in `window`.
     fn answer_new_read(&mut self, query: &EntryQuery, window: &Range<u32>) -> Result<EntryAnswer, Unanswered> {
+        if self.is_in_ended_segment() {
+            return Err(Unanswered::Lost);
+        }
         let FlowEntries { source, reads, writes, history, late, .. } = &mut self.entries;
         let stored_head = source.as_ref().and_then(|source| source.head(query.id));
         let mut read_store = |query: &EntryQuery| -> Result<EntryAnswer, Failure> {
@@ -198,7 +215,12 @@ impl Replay {
     pub(super) fn emit_read(&mut self, query: EntryQuery, answer: EntryAnswer) -> EntryAnswer {
         self.introduce();
         let read = ReadEntries { query, answer };
-        self.outgoing.emit(RawMessage::new(Code::READ_ENTRIES, &read));
+        let message = RawMessage::new(Code::READ_ENTRIES, &read);
+        if self.entries.defers_reads {
+            self.outgoing.defer(message);
+        } else {
+            self.outgoing.emit(message);
+        }
         read.answer
     }
 

@@ -20,7 +20,8 @@ use bytes::Bytes;
 use super::Replay;
 use super::removed::removed_collections;
 use crate::attempt::compare;
-use crate::collection::handle::CollectionHandle;
+use crate::attempt::compare::mismatch;
+use crate::collection::handle::{CollectionHandle, WeakHandle};
 use crate::descriptor::Kind;
 use crate::executable::{Executable, Instance};
 use crate::fields::{Fields, StateError, StateLayout};
@@ -46,6 +47,8 @@ pub(super) struct StateTracker {
     seen: Fields,
     /// The findings in `seen`.
     seen_report: StateReport,
+    /// The collections that have left their fields.
+    moved: Vec<WeakHandle>,
     /// Whether the code has reached an `.await`. Every replay finds the same value.
     has_awaited: bool,
     /// The state that `cx.save()` has refused, until another one is staged.
@@ -83,12 +86,30 @@ impl StateTracker {
         Self { stored: fields, bytes_max, ..Self::default() }
     }
 
+    pub(super) fn stored(&self) -> &Fields {
+        &self.stored
+    }
+
     pub(super) fn seen(&self) -> &Fields {
         &self.seen
     }
 
     pub(super) fn collections(&self) -> &[CollectionHandle] {
         &self.seen_report.collections
+    }
+
+    /// Returns whether the code still has a stored collection that no field refers to.
+    pub(super) fn has_moved_collection(&self) -> bool {
+        let mut alive = self.moved.iter().filter_map(WeakHandle::upgrade);
+        alive.any(|moved| moved.lock().id.is_some() && !self.collections().iter().any(|it| it.is(&moved)))
+    }
+
+    /// Remembers the collections of the `previous` await that the struct no longer has.
+    fn note_moved(&mut self, previous: &[CollectionHandle]) {
+        for handle in previous.iter().filter(|handle| !self.seen_report.collections.iter().any(|it| it.is(handle))) {
+            self.moved.retain(|known| known.upgrade().is_some_and(|known| !known.is(handle)));
+            self.moved.push(handle.downgrade());
+        }
     }
 
     /// Returns the commands that store `fields`.
@@ -220,13 +241,23 @@ impl Replay {
         Ok(())
     }
 
+    /// Forgets the state of the previous segment, and restores the initial state of the next one.
+    pub(super) fn restore_segment_state(&mut self) -> Result<(), Failure> {
+        let StateTracker { has_awaited, holder, checks_saves, bytes_max, .. } = std::mem::take(&mut self.state);
+        self.state = StateTracker { has_awaited, holder, checks_saves, bytes_max, ..StateTracker::default() };
+        self.restore_state().map_err(|reason| mismatch::unreadable(self.journal.next_index(), &reason))
+    }
+
     pub(super) fn restore_state(&mut self) -> Result<(), String> {
+        if self.key_waits.is_some() {
+            self.state.stored = self.segment_state().map_err(|failure| failure.message)?;
+        }
         if self.facts.shared && self.journal.code_at(0) == Some(Code::GET_EAGER_STATE_KEYS) {
             self.state.stored.clear();
             self.state.introduced = true;
             self.journal.drop_next(1);
         }
-        for message in self.journal.commands() {
+        for message in self.journal.commands().take_while(|message| message.code != Code::KEY_RELEASE) {
             if message.code != Code::GET_EAGER_STATE {
                 continue;
             }
@@ -273,6 +304,7 @@ impl Replay {
         }
         self.journal.add_sets(report.sets.take());
         let previous = std::mem::replace(&mut self.state.seen_report, report);
+        self.state.note_moved(&previous.collections);
         let mut is_stored = match replaying {
             true => self.replay_writes(&mut fields, &previous),
             false => fields == self.state.seen && !self.state.is_upgrade_due(),
