@@ -49,6 +49,8 @@ pub struct Binder {
     /// The idempotency key of the pending timer.
     timer: Option<usize>,
     ticks: Vec<String>,
+    /// The number of marks that `write` has left.
+    written: usize,
 }
 
 impl Binder {
@@ -85,6 +87,7 @@ impl Binder {
     fn write(&mut self, cx: &mut Turn, input: BinderInput) -> Result<BinderView, Terminal> {
         if input.action.leaves_mark() {
             self.marks.push(BinderMark::Ran(input.id));
+            self.written += 1;
         }
         match input.action {
             BinderAction::Label(label) => self.label = Some(label),
@@ -142,6 +145,19 @@ impl Binder {
             cx.sleep(span).await?;
         }
         self.marks.push(BinderMark::Ran(id));
+        Ok(self.view())
+    }
+
+    /// Fails if a second turn has run before it, or if its timeout hides a turn. The checker sees that as a lost write.
+    async fn await_turn(&mut self, cx: &mut Flow, input: BinderInput) -> Result<BinderView, Terminal> {
+        let span = if let BinderAction::AwaitTurn(span) = input.action { span } else { TIMEOUT };
+        let before = self.written;
+        let has_changed = cx.timeout(span, cx.until(self, move |binder| binder.written != before)).await.is_ok();
+        let is_deleted = self.written == 0;
+        if self.written != before + usize::from(has_changed) && !is_deleted {
+            return Err(Terminal::new(500, "the wait has missed a change"));
+        }
+        self.marks.push(BinderMark::Ran(input.id));
         Ok(self.view())
     }
 

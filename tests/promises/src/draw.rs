@@ -168,6 +168,9 @@ impl MoveSource {
             && self.uses(MixedFeature::Exports, 8)
         {
             on_key(RequestMode::Call, BinderAction::Fetch(number))
+        } else if self.mix.has(MixedFeature::Conditions) && self.uses(MixedFeature::Conditions, 12) {
+            // A mix without the feature draws no number, so it repeats the seeds that tests have pinned.
+            on_key(self.mode(), BinderAction::AwaitTurn(self.delay()))
         } else if self.uses(MixedFeature::Flows, 8) {
             on_key(self.mode(), BinderAction::Hold(self.delay() / 10))
         } else if self.uses(MixedFeature::LongFlows, 1) {

@@ -76,6 +76,8 @@ pub enum BinderAction {
     Fetch(usize),
     /// An exclusive flow that sleeps, and then appends.
     Hold(Duration),
+    /// An exclusive flow that frees its key until the next turn with a mark or this timeout, and then appends.
+    AwaitTurn(Duration),
     /// A shared flow that waits for new marks.
     Poll,
     /// A shared flow that appends once its timeout has fired.

@@ -46,6 +46,8 @@ pub enum MixedFeature {
     /// Timeouts around failing steps.
     StepTimeouts,
     RepeatingTimers,
+    /// Flows that free their key until it changes.
+    Conditions,
 }
 
 const NAMES: &[(MixedFeature, &str)] = &[
@@ -76,6 +78,7 @@ const NAMES: &[(MixedFeature, &str)] = &[
     (MixedFeature::Timeouts, "timeouts"),
     (MixedFeature::StepTimeouts, "step-timeouts"),
     (MixedFeature::RepeatingTimers, "repeating-timers"),
+    (MixedFeature::Conditions, "conditions"),
 ];
 
 /// A set of features. Its text lists names and `all` with commas, and `no-NAME` removes a feature.

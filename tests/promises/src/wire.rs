@@ -94,6 +94,7 @@ fn handler(action: BinderAction) -> &'static str {
     match action {
         BinderAction::Read => "read",
         BinderAction::Hold(_) => "hold",
+        BinderAction::AwaitTurn(_) => "await_turn",
         BinderAction::Poll => "poll",
         BinderAction::TimeOut(_) => "time_out",
         _ if action.removes() => "remove",

@@ -41,7 +41,7 @@ fn all_features_under_faults_keep_all_promises() {
 
 /// Returns the features with which the following seeds found their faults.
 fn pinned_mix() -> FeatureMix {
-    "all,no-repeating-timers".parse().expect("the features exist")
+    "all,no-repeating-timers,no-conditions".parse().expect("the features exist")
 }
 
 #[test]

@@ -153,6 +153,8 @@ impl<'a> ClientEvidence<'a> {
         let operation = &self.history[first];
         let Some(trip) = operation.acknowledgement() else { return false };
         let is_queued = match operation.mode {
+            // It frees its key before it writes, so only its result orders it.
+            RequestMode::Send if matches!(operation.parts[0].action, BinderAction::AwaitTurn(_)) => false,
             RequestMode::Call => true,
             // A transaction reaches its keys one by one, and a shared flow takes no key.
             RequestMode::Send => {
