@@ -1,5 +1,7 @@
 //! The guide on calls and messages.
 
+mod until;
+
 use std::error::Error;
 
 use abide::prelude::*;

@@ -1,6 +1,6 @@
 //! The guide on cancellation.
 
-mod verdict;
+mod withdrawal;
 
 use std::collections::BTreeSet;
 use std::error::Error;
