@@ -128,7 +128,14 @@ fn read_invocation(
         return Ok(Reading::Free);
     };
     let target = row.target.clone().unwrap_or_default();
+    let freed = target.exclusive_object().filter(|_| row.has_freed_key());
+    let next_holder = freed.map(|object| crate::waits::holder(view, &object)).transpose()?.flatten();
     let edges = match (&row.status, reported) {
+        // Whatever ends its wait, the flow continues only with the key.
+        (Some(Status::Suspended(_)), _) if let Some(holder) = next_holder => {
+            let runs = view.get::<Invocations>(&holder)?.and_then(|row| row.target).map(|it| it.to_string());
+            vec![WaitEdge::to_invocation(holder, Cause::Key { holder: runs, ahead: 1 })]
+        }
         (Some(Status::Queued(_)), _) => match queue(view, &target, &row)? {
             // A turn at the front of its mailbox is queued and holds the key.
             (cause, Some(holder)) if holder != id => vec![WaitEdge::to_invocation(holder, cause)],

@@ -31,6 +31,8 @@ impl WaitCondition {
 /// A condition that panics is not listed. Its own flow then evaluates it, and gets the panic.
 #[must_use]
 pub fn false_waits(conditions: &[(WaitId, WaitCondition)], object: &dyn Any) -> Vec<WaitId> {
+    // As in a step, a collection must not cache its reads, because the flow that has `object` does not journal them.
+    let _unjournaled = polling::enter_step();
     let mut waits = Vec::new();
     for (wait, WaitCondition(condition)) in conditions {
         let evaluate = AssertUnwindSafe(|| polling::outside(|| condition(object)));

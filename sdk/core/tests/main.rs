@@ -28,5 +28,6 @@ mod random;
 mod settled;
 mod stored;
 mod unsaved;
+mod until;
 mod versions;
 mod workflow;

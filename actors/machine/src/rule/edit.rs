@@ -37,7 +37,7 @@ use prost::Message;
 use super::complete::{self, EndCause, Record};
 use super::index::unique;
 use super::mailbox::KeyHolder;
-use super::{collection, mailbox, repeating_timer, state, state_size};
+use super::{collection, key_wait, mailbox, repeating_timer, state, state_size};
 use crate::history;
 use crate::txn::Txn;
 
@@ -64,16 +64,20 @@ pub(crate) fn read(input: &Bytes, sizes: &SizeLimits) -> Result<StateEdit, Strin
     state::excess(&edit.changes, sizes).map_or(Ok(edit), Err)
 }
 
-/// Returns whether the mailbox cannot advance without an edit. The waiting turn has committed nothing.
+/// Returns whether the mailbox cannot advance without an edit. The holder has committed nothing since it got the key.
 pub(crate) fn is_repair(txn: &Txn<'_>, object: &ObjectId, state: &ObjectRow) -> Result<bool, ReadError> {
     let holder = mailbox::holder(txn, object, state)?.filter(|_| txn.has_level(history::STATE_READERS));
     let Some(KeyHolder { id, row }) = holder else { return Ok(false) };
-    let is_turn = row.target.is_some_and(|target| target.form() == Form::Turn);
-    let is_waiting_turn = is_turn && matches!(row.status, Some(Status::BackingOff(_) | Status::Paused(_)));
+    let is_turn = row.target.as_ref().is_some_and(|target| target.form() == Form::Turn);
+    let rests = matches!(row.status, Some(Status::BackingOff(_) | Status::Paused(_)));
+    let is_stuck = rests && (is_turn || key_wait::is_still_asked(txn, id, &row)?);
     let last_failure = txn.get::<Failures>(&id)?.and_then(|mut failures| failures.attempts.pop()?.failure);
     // An unreadable entry is a panic, so only its text has the code.
-    let is_mismatch = |failure: Failure| failure.message.contains(&STATE_MISMATCH.to_string());
-    Ok(is_waiting_turn && last_failure.is_some_and(is_mismatch) && !has_queued_edit(txn, object, state)?)
+    let is_mismatch = |failure: Failure| {
+        let has_code = !is_turn && failure.code == u32::from(STATE_MISMATCH.0);
+        has_code || failure.message.contains(&STATE_MISMATCH.to_string())
+    };
+    Ok(is_stuck && last_failure.is_some_and(is_mismatch) && !has_queued_edit(txn, object, state)?)
 }
 
 /// An earlier edit would overwrite a repair that has overtaken it. A mailbox that is too long to search may have one.

@@ -18,7 +18,7 @@ use abide_model::id::{InvocationId, ObjectId};
 use abide_model::key_wait::{KeyWaiter, WaitId};
 use abide_model::limits::KEY_WAITERS_MAX;
 use abide_model::protocol::{Code, Failure, Notification, NotificationId, NotificationResult, RawMessage};
-use abide_model::table::{Awaiting, InvocationRow, Invocations, MailboxPosition, ObjectRow, Objects, Status};
+use abide_model::table::{Awaiting, InvocationRow, Invocations, Journals, MailboxPosition, ObjectRow, Objects, Status};
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
@@ -171,6 +171,19 @@ pub(crate) fn offer_key(
     // The host's copy of the mailbox lacks the new holder.
     txn.emit(Effect::StateChanged { object: object.clone() });
     Ok(true)
+}
+
+/// Returns whether a flow has got its key back and has issued no command since, so any state fits its journal.
+pub(crate) fn is_still_asked(txn: &Txn<'_>, id: InvocationId, row: &InvocationRow) -> Result<bool, ReadError> {
+    if !row.is_key_waiter {
+        return Ok(false);
+    }
+    for index in (0..row.journal_len).rev() {
+        if let Some(entry) = txn.get::<Journals>(&(id, index))?.filter(|entry| entry.code().is_command()) {
+            return Ok(entry.code() == Code::KEY_RELEASE);
+        }
+    }
+    Ok(false)
 }
 
 /// Removes a flow that ends from the waiters of its object.

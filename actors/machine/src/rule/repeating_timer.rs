@@ -112,7 +112,8 @@ pub(crate) fn start_run(txn: &mut Txn<'_>, command: TimerRun) -> Result<(), Read
 
     let previous = last_run(txn, &rule)?;
     let previous_waits = previous.is_some_and(|(run, row)| {
-        row.awaits_code || named_timer::is_waiting(txn, run, &row) || retries_without_key(&row)
+        let is_unfinished_without_key = row.is_key_waiter || retries_without_key(&row);
+        row.awaits_code || named_timer::is_waiting(txn, run, &row) || is_unfinished_without_key
     });
     if !previous_waits {
         rule.last_run = command.run.id.clone();

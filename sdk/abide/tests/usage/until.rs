@@ -112,6 +112,21 @@ impl Shelf {
         Ok(self.stock)
     }
 
+    async fn take_after_permit(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        let van = abide::Limit::concurrency("van", 1);
+        cx.acquire(van.clone()).await?;
+        cx.release(van);
+        self.reserve(cx, 5).await?;
+        self.log.push("driver".to_owned());
+        Ok(())
+    }
+
+    async fn cancel_and_await(&mut self, cx: &mut Flow, id: String) -> Result<u32, Terminal> {
+        let waiter: InvocationId = id.parse().unwrap();
+        cx.cancel(waiter);
+        cx.attach(waiter).await
+    }
+
     async fn await_copy(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         cx.until(&mut Self::default(), |shelf| shelf.stock > 0).await
     }
@@ -268,6 +283,22 @@ async fn wait_that_is_not_polled_keeps_the_key(world: World) {
     shelf.add(12).await.unwrap();
     assert!(world.elapsed() >= 2 * HOUR);
     assert_eq!(world.client().invocation(waiter.id).attach::<u32>().await.unwrap(), 12);
+}
+
+#[abide::test(bind(Shelf))]
+async fn waiter_that_has_released_a_permit_keeps_its_place(world: World) {
+    let shelf = world.client().object::<Shelf>("a");
+    let driver = shelf.take_after_permit().send().await.unwrap();
+    send_take(&world.client(), "bob", 5).await;
+    world.settle().await;
+    let entries = journal_size(&world, driver.id);
+    world.crash().await;
+    shelf.add(1).await.unwrap();
+    world.settle().await;
+    assert_eq!(journal_size(&world, driver.id), entries);
+    shelf.add(4).await.unwrap();
+    world.settle().await;
+    assert_eq!(world.state::<Shelf>("a").log, ["driver"]);
 }
 
 #[abide::test(bind(Shelf))]

@@ -213,3 +213,19 @@ fn timer_above_the_limit_is_a_dead_letter_unless_it_replaces_one() {
     world.apply(invoked(hourly));
     assert_eq!((world.status(of_k(500)), unfinished(&world)), ("scheduled", REPEATING_TIMERS_MAX));
 }
+
+#[test]
+fn run_that_waits_for_a_condition_stands_for_later_times() {
+    let flow_run = |due, unique| {
+        let Body::TimerRun(mut command) = timer_run(due, unique) else { unreachable!() };
+        command.run.target = Some(flow_on("k"));
+        Body::TimerRun(command)
+    };
+    let mut world = with_due_timer();
+    world.apply(flow_run(DUE, 2));
+    let release = message(Code::KEY_RELEASE, &abide_model::key_wait::KeyRelease::default());
+    world.append(of_k(2), vec![release, suspend(&[1], &[])]);
+    world.at(DUE + PERIOD).apply(fire());
+    world.apply(flow_run(DUE + PERIOD, 3));
+    assert_eq!(unfinished(&world), 2, "the timer and one run");
+}

@@ -474,9 +474,14 @@ fn fingerprint(view: &dyn RawView, object: &ObjectId) -> Result<u64, ReadError> 
     Ok(xxh3_64(digest(view, object)?.as_bytes()).max(1))
 }
 
-/// Returns the holder of the key, if a restore cannot overtake it.
+/// Returns a flow that waits for a condition, or else the holder of the key if a restore cannot overtake it.
 fn begun_holder(view: &dyn RawView, object: &ObjectId) -> Result<Option<InvocationId>, ReadError> {
-    let Some(place) = view.get::<Objects>(object)?.as_ref().and_then(ObjectRow::holder) else { return Ok(None) };
+    let row = view.get::<Objects>(object)?;
+    // Such a flow would continue with its variables on the earlier state.
+    if let Some(waiter) = row.as_ref().and_then(|row| row.waiters.first()) {
+        return Ok(InvocationId::from_bytes(&waiter.invocation));
+    }
+    let Some(place) = row.as_ref().and_then(ObjectRow::holder) else { return Ok(None) };
     let slot = match place.class {
         Priority::Normal => view.get::<Mailboxes>(&(object.clone(), place.seq))?,
         class => view.get::<Lanes>(&(object.clone(), class, place.seq))?,

@@ -30,15 +30,43 @@ fn waiters_see_every_change_of_changing_leaders() {
     });
 }
 
+async fn edit_stock(trio: &Trio, json: &'static str) {
+    let object = ObjectId { service: "Shelf".to_owned(), key: "a".to_owned() };
+    let changes = vec![FieldChange { field: "stock".to_owned(), value: Some(json.into()) }];
+    let (_, edited) = trio.engine(0).await.edit(object, &StateEdit { changes, ..StateEdit::default() }).unwrap();
+    edited.await.unwrap().unwrap();
+}
+
+#[test]
+fn waiter_on_unreadable_state_lets_the_repairing_edit_pass() {
+    Trio::run(Registry::builder().bind::<Shelf>().build(), async |trio| {
+        let client = trio.client(0).await;
+        send_take(&client, "ada", 5).await;
+        edit_stock(&trio, r#""many""#).await;
+        trio.advance(SECOND).await;
+        edit_stock(&trio, "6").await;
+        assert_eq!(client.object::<Shelf>("a").set(0).await.unwrap(), 1);
+    });
+}
+
+#[test]
+fn holder_that_awaits_a_waiter_is_reported_as_a_deadlock() {
+    Trio::run(Registry::builder().bind::<Shelf>().build(), async |trio| {
+        let client = trio.client(0).await;
+        let waiter = send_take(&client, "ada", 5).await;
+        client.object::<Shelf>("a").cancel_and_await(waiter.to_string()).send().await.unwrap();
+        trio.advance(5 * SECOND).await;
+        let problems = format!("{:?}", trio.engine(0).await.overview().now().await.problems);
+        assert!(problems.contains("Deadlock"), "{problems}");
+    });
+}
+
 #[test]
 fn edit_of_an_operator_wakes_the_waiter() {
     Trio::run(Registry::builder().bind::<Shelf>().build(), async |trio| {
         let client = trio.client(0).await;
         send_take(&client, "ada", 5).await;
-        let object = ObjectId { service: "Shelf".to_owned(), key: "a".to_owned() };
-        let changes = vec![FieldChange { field: "stock".to_owned(), value: Some("6".into()) }];
-        let (_, edited) = trio.engine(0).await.edit(object, &StateEdit { changes, ..StateEdit::default() }).unwrap();
-        edited.await.unwrap().unwrap();
+        edit_stock(&trio, "6").await;
         assert_eq!(client.object::<Shelf>("a").set(0).await.unwrap(), 1);
     });
 }

@@ -34,6 +34,21 @@ impl Inbox {
         Ok(seen)
     }
 
+    async fn await_five(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.until(self, |inbox| inbox.mails.len() >= 5).await
+    }
+
+    /// Its step wins, after the wait has evaluated the conditions of other flows.
+    async fn put_after_race(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+        let step = cx.run("slow", || async {
+            tokio::time::sleep(crate::SECOND).await;
+            Ok(())
+        });
+        cx.race(cx.until(self, |_| false), step).await;
+        self.mails.insert(2, String::new());
+        cx.sleep(super::HOUR).await
+    }
+
     async fn keep_aside(&mut self, cx: &mut Flow, drops: bool) -> Result<(), Terminal> {
         let aside = (!drops).then_some(std::mem::take(&mut self.mails));
         cx.until(self, |inbox| !inbox.mails.is_empty()).await?;
@@ -83,4 +98,64 @@ async fn wait_with_a_map_outside_of_its_field_fails(world: World) {
     let waiter = inbox.keep_aside(true).idempotency_key("once").send().await.unwrap();
     inbox.put((2, String::new())).await.unwrap();
     world.client().invocation(waiter.id).attach::<()>().await.unwrap();
+}
+
+#[abide::test(bind(Inbox))]
+async fn condition_of_another_flow_hides_no_read_from_a_replay(world: World) {
+    let inbox = world.client().object::<Inbox>("a");
+    inbox.put((1, String::new())).await.unwrap();
+    inbox.await_five().send().await.unwrap();
+    let racer = inbox.put_after_race().idempotency_key("once").send().await.unwrap();
+    world.advance(2 * super::HOUR).await;
+    assert_eq!(world.invocation(racer.id).unwrap().status, abide::testing::Status::Completed);
+}
+
+/// Defines one release of a flow that may read an entry before it writes it.
+macro_rules! release {
+    ($name:ident, $reads:literal) => {
+        mod $name {
+            use super::*;
+
+            #[object]
+            pub(super) struct Draft {
+                pages: Map<u32, u32>,
+                is_approved: bool,
+            }
+
+            #[handlers]
+            impl Draft {
+                pub(super) fn add(&mut self, _cx: &mut Turn, page: u32) {
+                    self.pages.insert(page, 0);
+                }
+
+                pub(super) fn approve(&mut self, _cx: &mut Turn) {
+                    self.is_approved = true;
+                }
+
+                pub(super) async fn write(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
+                    if $reads {
+                        assert_eq!(self.pages.get(&1), Some(0));
+                    }
+                    self.pages.insert(1, 1);
+                    cx.sleep(crate::until::HOUR).await?;
+                    cx.until(self, |draft| draft.is_approved).await
+                }
+            }
+        }
+    };
+}
+release!(blind, false);
+release!(reading, true);
+
+#[abide::test(bind(blind::Draft))]
+async fn read_that_a_deploy_has_added_survives_a_later_wait(world: World) {
+    let draft = world.client().object::<blind::Draft>("a");
+    draft.add(1).await.unwrap();
+    let writer = draft.write().idempotency_key("once").send().await.unwrap();
+    world.settle().await;
+    world.deploy(World::builder().bind::<reading::Draft>()).await;
+    world.advance(2 * super::HOUR).await;
+    world.client().object::<reading::Draft>("a").approve().await.unwrap();
+    world.settle().await;
+    assert_eq!(world.invocation(writer.id).unwrap().status, abide::testing::Status::Completed);
 }

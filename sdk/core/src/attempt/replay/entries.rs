@@ -169,11 +169,10 @@ impl Replay {
 
     /// Answers a read that the journal does not have in `window`.
     fn answer_new_read(&mut self, query: &EntryQuery, window: &Range<u32>) -> Result<EntryAnswer, Unanswered> {
-        if self.is_in_ended_segment() {
-            return Err(Unanswered::Lost);
-        }
+        // Other handlers have written since an ended segment, so only its own entries can answer.
+        let is_store_current = !self.is_in_ended_segment();
         let FlowEntries { source, reads, writes, history, late, .. } = &mut self.entries;
-        let stored_head = source.as_ref().and_then(|source| source.head(query.id));
+        let stored_head = source.as_ref().filter(|_| is_store_current).and_then(|source| source.head(query.id));
         let mut read_store = |query: &EntryQuery| -> Result<EntryAnswer, Failure> {
             if let Some(answer) = late.get(&key_of(query)) {
                 return Ok(answer.clone());

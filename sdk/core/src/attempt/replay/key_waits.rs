@@ -5,7 +5,7 @@
 //!
 //! | segment | its initial state | a read of a collection that the journal lacks |
 //! |---|---|---|
-//! | ended | the fields in its `KeyRelease`, without the flow's own changes | is a mismatch |
+//! | ended | the fields in its `KeyRelease`, without the flow's own changes | is a mismatch, unless other entries of the segment show the answer |
 //! | last | the applied state, without the flow's own changes | is answered as usual |
 //!
 //! The results of a segment stay hidden until the replay has loaded its state. The code therefore evaluates its
@@ -30,7 +30,7 @@ use crate::collection::source::EntrySource;
 use crate::condition::{WaitCondition, false_waits};
 use crate::error::Terminal;
 use crate::executable::Instance;
-use crate::fields::Fields;
+use crate::fields::{Fields, StateError};
 use crate::polling;
 
 /// Time until a flow that must wait for the feature level tries again, in ms.
@@ -113,6 +113,7 @@ impl Replay {
         self.key_waits.get_or_insert_with(new).later.push_back(Segment::default());
     }
 
+    /// Queues a result. A new one belongs to the last segment, even if the replay has not reached that.
     #[inline]
     pub(super) fn queue_result(&mut self, event: ResultEvent) {
         match self.later_segment() {
@@ -248,7 +249,7 @@ impl Replay {
 
         let service = self.service.clone().expect("an attempt has its code");
         let load = || service.instantiate(self.initial_state());
-        let state_mismatch = |error: crate::StateError| Failure::new(u32::from(STATE_MISMATCH.0), error.to_string());
+        let state_mismatch = |error: StateError| Failure::new(u32::from(STATE_MISMATCH.0), error.to_string());
         let instance = EntrySource::attach(self.entries.source(), load).map_err(state_mismatch)?;
         self.saw_state(&service, instance.as_ref()).map_err(state_mismatch)?;
         Ok(instance)
@@ -293,7 +294,7 @@ impl Replay {
         {
             messages.push(RawMessage::new(Code::STILL_WAITING, &StillWaiting { waits }));
         }
-        if is_unchanged && self.outgoing.last_flush() == 0 {
+        if is_unchanged && !self.outgoing.has_extended_journal() {
             // The deferred reads of the condition end with this attempt.
             messages.push(RawMessage::new(Code::KEY_RETURN, &End {}));
             return Some(FreedKey { messages, condition });

@@ -43,6 +43,8 @@ pub(super) struct Outgoing {
     permits: Vec<RawMessage>,
     /// Whether `permits` withdraws a step's claims. The step may request them again only after the commit.
     has_withdrawal: bool,
+    /// Whether a flush had emitted messages. Every replay repeats its withdrawals of permits.
+    has_extended_journal: bool,
     /// Sent with the End. It needs no journal entry, because every attempt runs the code that requests it.
     removal: Removal,
     flushed: u64,
@@ -155,6 +157,7 @@ impl Outgoing {
     /// Takes the messages that are ready to propose.
     pub(super) fn flush(&mut self) -> Vec<RawMessage> {
         let mut messages = std::mem::take(&mut self.emitted);
+        self.has_extended_journal |= !messages.is_empty();
         if !self.permits.is_empty() {
             self.has_withdrawal = false;
             // They go first, because the machine ignores everything after End.
@@ -173,6 +176,10 @@ impl Outgoing {
     pub(super) fn commit(&mut self) -> u64 {
         self.committed = (self.committed + 1).min(self.flushed);
         self.committed
+    }
+
+    pub(super) fn has_extended_journal(&self) -> bool {
+        self.has_extended_journal
     }
 
     pub(super) fn has_unflushed_permits(&self) -> bool {

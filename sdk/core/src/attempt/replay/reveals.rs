@@ -21,7 +21,7 @@ impl Replay {
         match ResultEvent::decode(index, &message) {
             Ok(event) => {
                 self.observation.note_arrival(&event);
-                self.results.push(event);
+                self.queue_result(event);
             }
             Err(reason) => self.fail(mismatch::unreadable(index, &reason), None),
         }
