@@ -84,17 +84,21 @@ impl OwnNames {
     pub(crate) fn add_bound(&self, registry: &Registry) {
         self.access_rules.get_or_init(|| access_rules(registry));
         registry.declared_schedules().for_each(|name| self.add(CodeName::Schedule(name)));
+        // Kept versions get no new requests, so their reads must not keep credentials.
+        for code in registry.bound() {
+            let descriptor = code.descriptor();
+            for (number, handler) in descriptor.handlers.iter().enumerate() {
+                if uses_secrets(&**code, number) {
+                    self.add(CodeName::HeaderReader { service: &descriptor.name, handler: &handler.name });
+                }
+            }
+        }
         for code in registry.bound().chain(registry.bound_kept()) {
             let descriptor = code.descriptor();
             for service in descriptor.names() {
                 self.add(CodeName::Service(service));
                 for handler in descriptor.handlers.iter().flat_map(|handler| handler.names()) {
                     self.add(CodeName::Handler { service, handler });
-                }
-            }
-            for (number, handler) in descriptor.handlers.iter().enumerate() {
-                if uses_secrets(&**code, number) {
-                    self.add(CodeName::HeaderReader { service: &descriptor.name, handler: &handler.name });
                 }
             }
             // The current version also decides for the handlers of kept ones.
@@ -225,5 +229,43 @@ impl Cluster {
     /// Returns whether another running node defines `name`, and this node does not.
     pub fn is_only_elsewhere(&self, name: CodeName<'_>) -> bool {
         !self.own_names().contains(name) && self.peer_programs().define(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_sdk::prelude::*;
+
+    use super::*;
+
+    #[object(version = 2)]
+    struct Kiosk {}
+
+    #[handlers]
+    impl Kiosk {
+        async fn buy(&self, cx: &mut Flow) -> Result<usize, Terminal> {
+            cx.signal("paid").await
+        }
+
+        async fn greet(&self, cx: &mut Flow) -> Result<usize, Terminal> {
+            Ok(cx.headers().len())
+        }
+    }
+
+    #[handlers(version = 1)]
+    impl Kiosk {
+        #[handler(name = "buy")]
+        async fn buy_with_headers(&self, cx: &mut Flow) -> Result<usize, Terminal> {
+            Ok(cx.headers().len())
+        }
+    }
+
+    #[test]
+    fn handler_that_reads_headers_only_in_a_kept_version_is_no_header_reader() {
+        let names = OwnNames::default();
+        names.add_bound(&Registry::builder().bind::<Kiosk>().keep::<KioskV1>().build());
+
+        let reads_headers = |handler| names.contains(CodeName::HeaderReader { service: "Kiosk", handler });
+        assert_eq!(["buy", "greet"].map(reads_headers), [false, true]);
     }
 }
