@@ -4,12 +4,14 @@
 //! the elements of a list are named by their indices. A whole encoding could not replace the text, because it lacks
 //! the members that have `skip_serializing` or belong to another build.
 
+pub(crate) mod clocks;
 pub(crate) mod constant;
 pub(crate) mod suspects;
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use self::clocks::{DefaultsOwner, clock_paths};
 use crate::fields::Fields;
 use crate::json::members::{Members, member_text, object_text, paired_elements, parse_elements};
 use crate::json::{Recode, is_same};
@@ -42,19 +44,31 @@ impl<'a> TwoDecodings<'a> {
 
     /// Returns the paths of the random defaults, such as `.lines[].id`.
     pub(crate) fn random_paths(&self) -> BTreeSet<String> {
-        let differences = |other: &str| {
-            let mut search = DefaultSearch::default();
-            search.visit(Some(self.stored), &self.first, other, "");
-            search.paths
-        };
-        let paths = differences(&self.second);
-        if paths.is_empty() {
-            return paths;
-        }
+        self.without_nonces(self.search(DefaultSearch::default(), &self.second))
+    }
 
-        // A member that differs even after it was stored has a nonce in its encoding.
-        let reloaded = try_recode(&self.first, self.recode).unwrap_or_else(|| self.first.clone());
-        &paths - &differences(&reloaded)
+    /// Like [`Self::random_paths`], and also finds the defaults from a coarse clock. See [`clock_paths`] for its pause.
+    pub(crate) fn random_or_clock_paths(&self) -> BTreeSet<String> {
+        let mut paths = self.search(DefaultSearch::default(), &self.second);
+        let suspects = &self.search(DefaultSearch::with_suspects(may_contain_time), &self.first) - &paths;
+        let owner = DefaultsOwner::Entry(self.recode as usize);
+        paths.extend(clock_paths(owner, suspects, || self.differences_after_recoding(self.stored)));
+        self.without_nonces(paths)
+    }
+
+    fn search(&self, mut search: DefaultSearch, other: &str) -> BTreeSet<String> {
+        search.visit(Some(self.stored), &self.first, other, "");
+        search.paths
+    }
+
+    fn differences_after_recoding(&self, json: &str) -> BTreeSet<String> {
+        let recoded = try_recode(json, self.recode);
+        recoded.map(|recoded| self.search(DefaultSearch::default(), &recoded)).unwrap_or_default()
+    }
+
+    /// A member that differs even after it was stored has a nonce in its encoding.
+    fn without_nonces(&self, paths: BTreeSet<String>) -> BTreeSet<String> {
+        if paths.is_empty() { paths } else { &paths - &self.differences_after_recoding(&self.first) }
     }
 
     /// Returns the patch with which the text always decodes as the first value, or `None` if it needs none.
@@ -65,7 +79,7 @@ impl<'a> TwoDecodings<'a> {
         };
         // A supposed time may be a stored member under its alias, which the patch would duplicate.
         if self.stored.len() <= TIME_SEARCH_BYTES_MAX {
-            let patch = find(DefaultSearch { includes_times: true, ..DefaultSearch::default() });
+            let patch = find(DefaultSearch::with_suspects(may_be_time));
             if patch.as_ref().is_none_or(is_faithful) {
                 return Ok(patch);
             }
@@ -82,10 +96,18 @@ pub(crate) fn try_recode(json: &str, recode: Recode) -> Option<String> {
 
 /// Returns the paths of the random defaults in an object, of which two loads encode as `first` and `second`.
 pub(crate) fn random_field_paths(stored: &Fields, first: &Fields, second: &Fields) -> BTreeSet<String> {
+    search_fields(DefaultSearch::default(), stored, first, second)
+}
+
+/// Returns the paths of the defaults that may come from a clock, in an object whose load encodes as `loaded`.
+pub(crate) fn suspected_field_paths(stored: &Fields, loaded: &Fields) -> BTreeSet<String> {
+    search_fields(DefaultSearch::with_suspects(may_contain_time), stored, loaded, loaded)
+}
+
+fn search_fields(mut search: DefaultSearch, stored: &Fields, first: &Fields, second: &Fields) -> BTreeSet<String> {
     fn text<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {
         str::from_utf8(fields.get(name)?).ok()
     }
-    let mut search = DefaultSearch::default();
     for name in first.keys() {
         if let (Some(first), Some(second)) = (text(first, name), text(second, name)) {
             search.visit(text(stored, name), first, second, name);
@@ -96,20 +118,24 @@ pub(crate) fn random_field_paths(stored: &Fields, first: &Fields, second: &Field
 
 #[derive(Default)]
 struct DefaultSearch {
-    /// Whether to include every default that looks like a time. A coarse clock gives two decodings the same value.
-    includes_times: bool,
+    /// Selects the defaults to include although both decodings agree, as they do with a coarse clock.
+    is_suspect: Option<fn(&str) -> bool>,
     paths: BTreeSet<String>,
 }
 
 impl DefaultSearch {
+    fn with_suspects(is_suspect: fn(&str) -> bool) -> Self {
+        Self { is_suspect: Some(is_suspect), paths: BTreeSet::new() }
+    }
+
     /// Returns the patch of one part. Only missing parts and `null` count, because the encodings of a stored part also
     /// differ if they contain a nonce.
     fn visit(&mut self, stored: Option<&str>, first: &str, second: &str, path: &str) -> Option<String> {
-        if stored == Some(first) || !self.includes_times && is_same(first, second) {
+        if stored == Some(first) || self.is_suspect.is_none() && is_same(first, second) {
             return None;
         }
         let Some(stored) = stored.filter(|stored| *stored != "null") else {
-            if is_same(first, second) && !may_be_time(first) {
+            if is_same(first, second) && !self.is_suspect.is_some_and(|is_suspect| is_suspect(first)) {
                 return None;
             }
             self.paths.insert(path.to_owned());
@@ -137,8 +163,11 @@ impl DefaultSearch {
 
 /// Accepts only numbers and the forms of ISO 8601, so that a default such as an API key stays out of the journal.
 fn may_be_time(json: &str) -> bool {
-    json.bytes().all(|byte| byte.is_ascii_digit() || b"\"+-.:TZ ".contains(&byte))
-        && json.bytes().filter(u8::is_ascii_digit).count() >= TIME_DIGITS_MIN
+    json.bytes().all(|byte| byte.is_ascii_digit() || b"\"+-.:TZ ".contains(&byte)) && may_contain_time(json)
+}
+
+fn may_contain_time(json: &str) -> bool {
+    json.bytes().filter(u8::is_ascii_digit).count() >= TIME_DIGITS_MIN
 }
 
 pub(crate) fn apply_patch(stored: &str, patch: &str) -> String {

@@ -72,11 +72,12 @@ impl CollectionField {
         (self.check)(key, value, self.recode)
     }
 
-    /// Returns the paths of the members that the JSON `value` lacks, and whose defaults are random. Runs user code.
+    /// Returns the paths of the members that the JSON `value` lacks, and whose defaults are random. Runs user code, and
+    /// may block for a second.
     #[must_use]
     pub fn random_paths(&self, value: &[u8]) -> BTreeSet<String> {
         let decodings = self.recode.and_then(|recode| TwoDecodings::of(value, recode));
-        decodings.map(|decodings| decodings.random_paths()).unwrap_or_default()
+        decodings.map(|decodings| decodings.random_or_clock_paths()).unwrap_or_default()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Describes how a struct reads and rewrites stored fields, for the check before a deploy.
 
+use std::any::Any;
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,7 +15,8 @@ use crate::executable::Executable;
 use crate::fields::{Fields, StateError};
 use crate::json::losses::{Loss, LossKind, losses};
 use crate::json::{is_blank, is_same};
-use crate::random_defaults::random_field_paths;
+use crate::random_defaults::clocks::{DefaultsOwner, clock_paths};
+use crate::random_defaults::{random_field_paths, suspected_field_paths};
 use crate::shape::Shape;
 
 /// The differences between the stored fields of one object and a struct that can read them.
@@ -128,7 +130,8 @@ fn is_fixed(shape: &Shape, path: &str) -> bool {
     names.try_fold(shape, |shape, name| is_struct(shape).then(|| shape.member(name))).is_some()
 }
 
-/// Returns the paths of the random defaults in an object, whose first load encodes as `loaded`. Runs user code.
+/// Returns the paths of the random defaults in an object, whose first load encodes as `loaded`. Runs user code, and may
+/// block for a second.
 #[must_use]
 pub fn random_state_paths(service: &dyn Executable, stored: &Fields, loaded: &Fields) -> BTreeSet<String> {
     if stored == loaded {
@@ -138,7 +141,10 @@ pub fn random_state_paths(service: &dyn Executable, stored: &Fields, loaded: &Fi
         let other = service.instantiate(fields).and_then(|instance| instance.layout().load_and_save(service, fields));
         random_field_paths(stored, loaded, &other.unwrap_or_default())
     };
-    let paths = differences(stored);
+    let mut paths = differences(stored);
+    let suspects = &suspected_field_paths(stored, loaded) - &paths;
+    let owner = DefaultsOwner::Object((service as &dyn Any).type_id());
+    paths.extend(clock_paths(owner, suspects, || differences(stored)));
     if paths.is_empty() {
         return paths;
     }
