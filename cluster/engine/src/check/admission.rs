@@ -30,6 +30,8 @@ mod refusal;
 mod review;
 mod sample;
 mod search;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -211,6 +213,11 @@ impl ObjectSource for Engine {
     }
 
     async fn page(&self, partition: PartitionId, from: Bytes, to: Bytes) -> Result<ExportPage, CheckError> {
+        // A simulation stands still while another thread waits for it, so its node retries until it has a working replica.
+        #[cfg(feature = "testing")]
+        if crate::clock::is_virtual() && !self.reader().reads_locally(partition) {
+            return Err(CheckError::partition(partition, "the simulated node has no working replica"));
+        }
         read_page_between(self, partition, from, to, Reader::Caller).await
     }
 }

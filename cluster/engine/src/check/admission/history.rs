@@ -119,14 +119,12 @@ impl TypeHistory {
     /// Returns whether the comparison of forms has already let a build lose the value at `path`.
     pub(super) fn explains(&self, path: &str, misread: Misread) -> bool {
         let is_in_field = |known: &&String| path.is_empty() || field_of(known) == field_of(path);
-        let mut settled = self.forms.iter().flat_map(|it| &it.settled).filter(is_in_field);
+        let settled = self.forms.iter().flat_map(|it| &it.settled).filter(is_in_field);
         let retired = self.forms.iter().flat_map(|it| &it.retired).filter(is_in_field);
         match misread {
             Misread::Unused => true,
             Misread::Unread => settled.chain(retired).any(|known| member_of(known) == member_of(path)),
-            Misread::Random => false,
-            // An error names only the field.
-            Misread::Unreadable => settled.next().is_some(),
+            Misread::Random | Misread::Unreadable(_) => false,
         }
     }
 

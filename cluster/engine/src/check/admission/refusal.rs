@@ -91,7 +91,7 @@ impl TypeFault {
                      migrate {service}` or the collection's `migrate`."
                 ),
             ),
-            Misread::Unreadable => (
+            Misread::Unreadable(_) => (
                 "this build cannot read the stored values",
                 "Give a renamed variant or member `#[serde(alias = \"…\")]`, and a new member `#[serde(default)]`. \
                  `--check` shows the error."

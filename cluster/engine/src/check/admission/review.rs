@@ -10,9 +10,9 @@ use abide_sdk::host::Executable;
 
 use super::arguments::{Arguments, stored_members};
 use super::form::StoredForm;
-use super::history::{PATH_SEPARATORS, TypeHistory};
+use super::history::{PATH_SEPARATORS, TypeHistory, field_of};
 use super::refusal::{IncompatibleTypes, TypeFault, full_path};
-use super::sample::{CAN_SAMPLE, Sample};
+use super::sample::{CAN_SAMPLE, Misread, Sample};
 use super::search::{ObjectSource, harmful_conflicts, has_objects, unconverted_paths};
 use crate::check::CheckError;
 
@@ -90,7 +90,8 @@ impl BuildTypes {
         self.add_to(histories);
         for (name, bound) in &self.types {
             let Some(history) = histories.get_mut(name) else { continue };
-            if history.samples.is_sampled_by(bound.build) {
+            // In a rolling rollback, the other build keeps writing after the first node's sample.
+            if history.samples.is_sampled_by(bound.build) && !source.has_other_writers() {
                 continue;
             }
             let Some(sample) = Sample::plan(&*bound.code, &bound.form, history) else { continue };
@@ -197,9 +198,17 @@ impl BuildTypes {
 
         let mut faults = Vec::new();
         for (path, misread) in &misreads {
-            if self.accepts(&full_path(name, path)) {
+            let is_accepted = self.accepts(&full_path(name, path));
+            let is_excused = if let Misread::Unreadable(_) = misread {
+                // An error names only the field, so an accepted loss of any member may have caused it.
+                is_accepted || self.accepts_part_of(&full_path(name, field_of(path)))
+            } else if is_accepted {
                 history.samples.accept(path);
-            } else if !history.samples.tolerates(path) && !history.explains(path, *misread) {
+                true
+            } else {
+                history.explains(path, *misread)
+            };
+            if !is_excused && !history.samples.tolerates(path, *misread) {
                 faults.push(TypeFault::of_misread(name, path, *misread));
             }
         }
@@ -227,8 +236,14 @@ impl BuildTypes {
     }
 
     fn accepts(&self, path: &str) -> bool {
-        let mut rests =
-            self.registry.accepted_losses().iter().filter_map(|accepted| path.strip_prefix(accepted.as_str()));
-        rests.any(|rest| rest.is_empty() || rest.starts_with(PATH_SEPARATORS))
+        self.registry.accepted_losses().iter().any(|accepted| is_within(path, accepted))
     }
+
+    fn accepts_part_of(&self, path: &str) -> bool {
+        self.registry.accepted_losses().iter().any(|accepted| is_within(accepted, path))
+    }
+}
+
+fn is_within(path: &str, outer: &str) -> bool {
+    path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with(PATH_SEPARATORS))
 }

@@ -46,7 +46,8 @@ pub(super) enum Misread {
     Unread,
     /// The value lacks a member whose default differs at each load.
     Random,
-    Unreadable,
+    /// This many sampled values do not decode.
+    Unreadable(usize),
 }
 
 /// The misreads by their paths. A path contains no keys of maps, and is empty for the whole object.
@@ -60,6 +61,8 @@ pub(super) struct SampleHistory {
     /// The build that took the latest sample, and the paths of its misreads.
     sampled_by: Option<u64>,
     inherited: BTreeSet<String>,
+    /// The numbers of its unreadable values. An error names only the field, so a path alone would excuse any later change.
+    unreadable: BTreeMap<String, usize>,
     accepted: BTreeSet<String>,
 }
 
@@ -81,18 +84,30 @@ impl SampleHistory {
     /// Keeps the misreads of `build` from stopping its successor.
     pub(super) fn record(&mut self, build: u64, misreads: Misreads) {
         self.sampled_by = Some(build);
-        self.inherited = misreads.into_keys().collect();
+        self.inherited.clear();
+        self.unreadable.clear();
+        for (path, misread) in misreads {
+            if let Misread::Unreadable(count) = misread {
+                self.unreadable.insert(path, count);
+            } else {
+                self.inherited.insert(path);
+            }
+        }
     }
 
-    /// Keeps the misread at `path` from stopping any later build.
+    /// Keeps the misread member at `path` from stopping any later build.
     pub(super) fn accept(&mut self, path: &str) {
         if self.accepted.len() < MISREADS_MAX {
             self.accepted.insert(path.to_owned());
         }
     }
 
-    pub(super) fn tolerates(&self, path: &str) -> bool {
-        self.inherited.contains(path) || self.accepted.contains(path)
+    pub(super) fn tolerates(&self, path: &str, misread: Misread) -> bool {
+        let known_unreadable = self.unreadable.get(path);
+        match misread {
+            Misread::Unreadable(count) => known_unreadable.is_some_and(|known| count <= *known),
+            _ => known_unreadable.is_some() || self.inherited.contains(path) || self.accepted.contains(path),
+        }
     }
 }
 
@@ -115,22 +130,15 @@ impl<'a> Sample<'a> {
         is_needed.then(|| Self { code, form, history, added, opaque: form.opaque_paths(), found: Misreads::new() })
     }
 
-    /// Reads the first page of each partition, up to [`ROWS_MAX`].
+    /// Reads the first page of each partition, up to [`ROWS_MAX`]. An unavailable one may have the only affected object, so
+    /// it fails the sample.
     pub(super) async fn take(mut self, source: &impl ObjectSource) -> Result<Misreads, CheckError> {
         let service = self.code.descriptor().name.as_str();
         for table in [Objects::TAG, Entries::TAG] {
             let mut rows = 0;
             for partition in (0..source.partitions()).map(PartitionId) {
                 let (from, to) = service_bounds(table, service);
-                let page = match source.page(partition, from, to).await {
-                    Ok(page) => page,
-                    // One lost partition must not stop the deploy of unchanged types.
-                    Err(error) if source.has_other_writers() => {
-                        tracing::warn!(%error, service, "the sample of stored values ends early");
-                        return Ok(self.found);
-                    }
-                    Err(error) => return Err(error),
-                };
+                let page = source.page(partition, from, to).await?;
                 abide_host::hiding_panics(|| hiding_values(|| self.check_page(&page)));
 
                 rows += page.objects.len() + page.entries.iter().map(|batch| batch.entries.len()).sum::<usize>();
@@ -162,7 +170,7 @@ impl<'a> Sample<'a> {
         let unreadable = |error: &StateError| {
             // The calls of an object that names other code as its reader wait for that code.
             if !needs_other_code(error) {
-                self.add(error.field.as_deref().unwrap_or_default(), Misread::Unreadable);
+                self.add(error.field.as_deref().unwrap_or_default(), Misread::Unreadable(1));
             }
         };
         let Some(comparison) = without_unreadable(&object.fields, compare, unreadable) else { return };
@@ -194,7 +202,7 @@ impl<'a> Sample<'a> {
             match guarded(|| field.compare(&entry.key, json)) {
                 Ok(Ok(losses)) => self.add_unread(&path, &Vec::from_iter(losses)),
                 Ok(Err(EntryFit::UnreadableKey(_) | EntryFit::UnreadableValue(_))) => {
-                    self.add(&path, Misread::Unreadable);
+                    self.add(&path, Misread::Unreadable(1));
                 }
                 Ok(Err(_)) | Err(_) => {}
             }
@@ -214,8 +222,11 @@ impl<'a> Sample<'a> {
     fn add(&mut self, json_path: &str, misread: Misread) {
         let Some(path) = self.locate(json_path, misread) else { return };
         if self.found.len() < MISREADS_MAX {
-            let known = self.found.entry(path).or_insert(misread);
-            *known = misread.max(*known);
+            let known = self.found.entry(path).or_insert(Misread::Unused);
+            *known = match (*known, misread) {
+                (Misread::Unreadable(earlier), Misread::Unreadable(count)) => Misread::Unreadable(earlier + count),
+                _ => misread.max(*known),
+            };
         }
     }
 
@@ -236,7 +247,7 @@ impl<'a> Sample<'a> {
             [place] => place.as_str(),
             _ => field,
         };
-        let names_member = misread != Misread::Unreadable && json_path != field;
+        let names_member = !matches!(misread, Misread::Unreadable(_)) && json_path != field;
         Some(if names_member { format!("{place}.{member}") } else { place.to_owned() })
     }
 }

@@ -124,7 +124,7 @@ async fn node_that_joins_without_replicas_is_compared_with_the_cluster() {
 }
 
 /// Runs `test` on three nodes of `release`, after they have stored `state` under the key `a`.
-fn with_cluster(release: ServerBuilder, state: Value, test: impl AsyncFnOnce(Trio)) {
+pub(super) fn with_cluster(release: ServerBuilder, state: Value, test: impl AsyncFnOnce(Trio)) {
     let mut plan = ClusterPlan::new(release.into_registry(), 1);
     plan.admits_types = true;
     Trio::run_planned(plan, async |trio| {

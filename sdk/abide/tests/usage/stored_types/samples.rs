@@ -4,8 +4,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use abide::StartError;
 
+use super::nodes::with_cluster;
 use super::*;
+use crate::SECOND;
 use crate::changed_names::nodes::{config, start};
+use crate::rolling::NODES;
 
 /// Returns a server whose fields hold a `Payment` with these attributes and variants.
 macro_rules! paying {
@@ -185,6 +188,83 @@ fn rollback_over_new_members_and_variants_starts_and_so_does_its_successor() {
 }
 
 #[test]
+fn successor_of_a_rolling_rollback_starts_over_values_from_that_rollback() {
+    with_cluster(tagged(), json!({"last": card()}), async |trio| {
+        for node in 0..NODES {
+            trio.try_deploy(node, tagged_extended().into_registry()).await.unwrap();
+        }
+        trio.try_deploy(0, tagged().into_registry()).await.unwrap();
+        trio.advance(SECOND * 6).await;
+        trio.lead(1).await;
+        set(&trio.client(1).await, "b", json!({"last": {"type": "Cash"}})).await;
+        for node in 1..NODES {
+            trio.try_deploy(node, tagged().into_registry()).await.unwrap();
+        }
+        trio.advance(SECOND * 6).await;
+
+        let rebuilt = paying!(#[serde(tag = "type")] Card { cents: u64, note: Option<String> });
+        trio.try_deploy(0, rebuilt.into_registry()).await.unwrap();
+    });
+}
+
+#[test]
+fn leftover_of_a_rollback_excuses_no_renamed_variant() {
+    with_state(tagged(), json!({"last": card()}), async |world| {
+        world.deploy(tagged_extended().into_world()).await;
+        set(&world.client(), "b", json!({"last": {"type": "Cash"}})).await;
+        world.deploy(tagged().into_world()).await;
+
+        assert_eq!(
+            refused(
+                &world,
+                paying!(
+                    #[serde(tag = "type")]
+                    Credit { cents: u64 }
+                )
+            ),
+            ["Wallet.last"]
+        );
+    });
+}
+
+#[test]
+fn accepted_loss_of_a_variant_excuses_no_later_rename() {
+    with_state(tagged(), json!({"last": card()}), async |world| {
+        world
+            .deploy(
+                paying!(
+                    #[serde(tag = "type")]
+                    Cash {}
+                )
+                .accept_loss("Wallet.last")
+                .into_world(),
+            )
+            .await;
+        set(&world.client(), "b", json!({"last": {"type": "Cash"}})).await;
+        world
+            .deploy(
+                paying!(
+                    #[serde(tag = "type")]
+                    Cash {}
+                )
+                .into_world(),
+            )
+            .await;
+
+        assert_eq!(
+            refused(
+                &world,
+                paying!(
+                    #[serde(tag = "type")]
+                    Coins {}
+                )
+            ),
+            ["Wallet.last"]
+        );
+    });
+}
+
+#[test]
 fn accepted_loss_inside_a_tagged_enum_is_remembered() {
     with_state(tagged(), json!({"last": card()}), async |world| {
         world.deploy(tagged_renamed().accept_loss("Wallet.last.note").into_world()).await;
@@ -251,6 +331,50 @@ fn new_member_with_a_random_default_is_refused_where_a_stored_value_lacks_it() {
             world.deploy(numbered().accept_loss("Wallet").into_world()).await;
         },
     );
+}
+
+#[test]
+fn new_member_with_a_default_from_a_coarse_clock_is_refused_and_a_fixed_time_starts() {
+    fn unix_seconds() -> u64 {
+        std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()
+    }
+
+    fn launch_seconds() -> u64 {
+        1_799_400_000
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct Line {}
+
+    #[derive(Serialize, Deserialize)]
+    struct Audit {
+        created: u64,
+    }
+
+    impl Default for Audit {
+        fn default() -> Self {
+            Self { created: unix_seconds() }
+        }
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct DatedLine {
+        #[serde(default)]
+        audit: Audit,
+        #[serde(default = "launch_seconds")]
+        since: u64,
+    }
+
+    let dated = release!(() {
+        #[serde(default = "unix_seconds")]
+        opened: u64,
+        #[serde(default = "launch_seconds")]
+        since: u64,
+        all: Map<String, DatedLine>
+    });
+    with_state(release!(() { all: Map<String, Line> }), json!({"all": {"first": {}, "second": {}}}), async |world| {
+        assert_eq!(refused(&world, dated), ["Wallet.all[].audit", "Wallet.opened"]);
+    });
 }
 
 #[test]
