@@ -30,7 +30,8 @@ pub const RANDOM_SECRETS: u8 = LEVEL_17;
 
 /// In a cluster that requires tokens, every peer needs a credential. The previous release may have none.
 pub const AUTHENTICATED_PEERS: u8 = LEVEL_17;
-/// The cluster stores the nodes' backup window in [`crate::setting::NODES_WINDOW`]. The previous release would refuse it.
+/// The cluster stores [`crate::setting::NODES_WINDOW`] and [`crate::setting::NODES_PLAIN`]. The previous release would
+/// refuse them.
 pub const STORED_BACKUP_WINDOW: u8 = LEVEL_17;
 
 /// An unset `partition_builds` means `one`. Below this level it means `mixed`, because all leaders must agree.

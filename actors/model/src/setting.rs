@@ -64,6 +64,15 @@ pub const NODES_WINDOW: Setting = Setting {
     what: "ms of the longest `snapshot.window` that the nodes had last",
 };
 
+/// Keeps the nodes' `snapshot.key = "plain"`, which users set and remove together with the window. It is as internal as
+/// [`NODES_WINDOW`].
+pub const NODES_PLAIN: Setting = Setting {
+    name: "snapshot_plain_of_nodes",
+    default: "0",
+    kind: Kind::Number { min: 0, max: 1 },
+    what: "1 if the nodes have accepted an unencrypted log, and none has used a key since",
+};
+
 /// The longest window of the continuous backup.
 pub const WINDOW_MS_MAX: u64 = 13 * MONTH_MS;
 

@@ -151,8 +151,13 @@ impl SnapshotLocation {
     /// take a status without it for a missing setting.
     pub fn announce(&self, cluster: &Cluster) {
         let mut status = cluster.backup();
-        status.encrypts = self.key_file.is_some();
+        status.encrypts = self.encrypts();
         status.saves_since = Some(clock::wall().0);
+    }
+
+    #[must_use]
+    pub fn encrypts(&self) -> bool {
+        self.key_file.is_some()
     }
 
     /// Opens the store without changing it. Fails if the key, or its absence, does not fit the location.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
 use abide_model::level;
-use abide_model::setting::{NODES_WINDOW, SNAPSHOT_INTERVAL, SNAPSHOT_KEEP, SNAPSHOT_WINDOW};
+use abide_model::setting::{NODES_PLAIN, NODES_WINDOW, SNAPSHOT_INTERVAL, SNAPSHOT_KEEP, SNAPSHOT_WINDOW};
 use abide_model::table::NodeState;
 use abide_placement::Wanted;
 use abide_snapshot::{LogGap, SegmentTime};
@@ -49,6 +49,8 @@ pub struct LogBackupSettings {
     pub window: Duration,
     /// Whether the operator has chosen a key, or accepted a plain log.
     pub has_key: bool,
+    /// Whether that choice is `plain`.
+    pub is_plain: bool,
     /// The data folder, which keeps unsaved erasures across a restart.
     pub folder: Option<PathBuf>,
 }
@@ -71,7 +73,7 @@ impl Cluster {
     /// Call this before the drivers start, because they must keep the entries and erasures that the store lacks.
     pub fn enable_log_backup(&self, settings: LogBackupSettings) -> Result<(), StorageError> {
         let erasures = UnsavedErasures::load(settings.folder.clone())?;
-        self.backup().lacks_key = !settings.has_key;
+        self.backup().accepts_plain = settings.is_plain;
         self.backup().configured_window_ms = Millis::of(settings.window);
         self.0.log_backup.get_or_init(|| LogBackup { settings, erasures, order_base: AtomicU64::new(0) });
         Ok(())
@@ -124,6 +126,33 @@ impl Cluster {
         (longest > stored || shrinks).then_some(longest)
     }
 
+    /// Returns the next value of [`NODES_PLAIN`], if it must change. One node with a key withdraws the acceptance.
+    pub(crate) fn plain_to_store(&self) -> Option<u64> {
+        if !self.level().has(level::STORED_BACKUP_WINDOW) {
+            return None;
+        }
+        let statuses = self.statuses();
+        let now = Instant::now();
+        let alive = statuses.values().filter(|report| report.is_alive(now));
+        let reports = Vec::from_iter(alive.filter_map(|report| report.status.backup.as_ref()));
+        let has_key_file = reports.iter().any(|report| report.encrypts);
+
+        if self.has_accepted_plain() {
+            has_key_file.then_some(0)
+        } else {
+            (!has_key_file && reports.iter().any(|report| report.accepts_plain)).then_some(1)
+        }
+    }
+
+    fn has_accepted_plain(&self) -> bool {
+        self.wanted().number(&NODES_PLAIN) == 1
+    }
+
+    /// Returns whether this node saves backups, but may not upload the log with its credentials.
+    fn lacks_key(&self) -> bool {
+        self.0.log_backup.get().is_some_and(|backup| !backup.settings.has_key && !self.has_accepted_plain())
+    }
+
     /// Updates the window in the status of the backups, and returns that status.
     ///
     /// Returns `None` until the meta tables list this node. A joining node would otherwise report that it has no window.
@@ -132,15 +161,17 @@ impl Cluster {
             return None;
         }
         let window_ms = Millis::of(self.backup_window());
+        let lacks_key = self.lacks_key();
         let mut status = self.backup();
         status.window_ms = window_ms;
+        status.lacks_key = lacks_key;
         status.segment_order = self.0.log_backup.get().map_or(0, |backup| backup.lowest_order().0);
         status.window_since = (window_ms > 0).then(|| status.window_since.unwrap_or(clock::wall().0));
         Some(status.clone())
     }
 
     pub(crate) fn uploads_log(&self) -> bool {
-        self.0.log_backup.get().is_some_and(|backup| backup.settings.has_key) && !self.backup_window().is_zero()
+        !self.backup_window().is_zero() && !self.lacks_key()
     }
 
     /// Returns the age up to which this node may postpone the next cut, if it may.
@@ -272,6 +303,21 @@ mod tests {
         assert_eq!([next(&[1]), next(&[1, 7]), next(&[0, 0])], [None; 3]);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn plain_log_stays_accepted_until_a_node_has_a_key() {
+        let next = |stored: u64, nodes: &[(bool, bool)]| {
+            let cluster = node_with(&[(NODES_PLAIN.name, stored)]);
+            for (node, &(accepts_plain, encrypts)) in (1..).zip(nodes) {
+                let backup = Some(BackupStatus { accepts_plain, encrypts, ..BackupStatus::default() });
+                cluster.record_status(NodeId(node), NodeStatus { backup, ..NodeStatus::default() });
+            }
+            cluster.plain_to_store()
+        };
+        let (plain, key, unset) = ((true, false), (false, true), (false, false));
+        assert_eq!([next(0, &[plain, unset]), next(1, &[key, unset])], [Some(1), Some(0)]);
+        assert_eq!([next(0, &[unset, unset]), next(0, &[plain, key]), next(1, &[unset, unset])], [None; 3]);
+    }
+
     #[test]
     fn snapshot_interval_with_a_window_and_no_setting_follows_the_window() {
         let mut wanted = Wanted::default();
@@ -288,7 +334,7 @@ mod tests {
     fn backup_status_of_joining_node_waits_for_its_row() {
         let cluster = Cluster::new(NodeId(2));
         let window = Duration::from_secs(3_600);
-        cluster.enable_log_backup(LogBackupSettings { window, has_key: true, folder: None }).unwrap();
+        cluster.enable_log_backup(LogBackupSettings { window, has_key: true, ..LogBackupSettings::default() }).unwrap();
         assert_eq!(cluster.review_backup(), None);
 
         let mut wanted = Wanted { nodes: [(NodeId(2), NodeRow::default())].into(), ..Wanted::default() };

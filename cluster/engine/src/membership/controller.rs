@@ -10,7 +10,7 @@ use abide_model::codec;
 use abide_model::command::{Body, MetaAction, MetaCommand, PlaceReplicas, RaiseFeatures, SetNodeState, SetSetting};
 use abide_model::effect::Answer;
 use abide_model::id::{Millis, NodeId, PartitionId, ReplicaId};
-use abide_model::setting::NODES_WINDOW;
+use abide_model::setting::{NODES_PLAIN, NODES_WINDOW};
 use abide_model::table::{NodeRow, NodeState};
 use abide_placement::{Action, GroupSeen, Liveness, PlanLimits, ReplicaProgress, Seen, Wanted, plan};
 use tokio::time::Instant;
@@ -54,16 +54,18 @@ pub async fn run(engine: Engine, sender: Arc<dyn FrameSender>, stop: Stop) {
         activate_returned(&engine, returned).await;
         remove_replaced(&engine, &wanted, &seen).await;
         raise_features(&engine, &wanted, &seen).await;
-        store_backup_window(&engine).await;
+        // A stored window is useless to a node that has lost `snapshot.key` too, so that choice comes first.
+        store_setting(&engine, NODES_PLAIN.name, engine.cluster().plain_to_store()).await;
+        store_setting(&engine, NODES_WINDOW.name, engine.cluster().window_to_store()).await;
     }
 }
 
-async fn store_backup_window(engine: &Engine) {
-    let Some(window_ms) = engine.cluster().window_to_store() else { return };
-    let setting = SetSetting { name: NODES_WINDOW.name.to_owned(), value: Some(window_ms.to_string()) };
+async fn store_setting(engine: &Engine, name: &str, value: Option<u64>) {
+    let Some(value) = value else { return };
+    let setting = SetSetting { name: name.to_owned(), value: Some(value.to_string()) };
     let command = MetaCommand::new(MetaAction::SetSetting(setting));
     if let Err(error) = engine.propose_in(PartitionId::META, Body::Meta(command)).await {
-        tracing::debug!(%error, window_ms, "the window of the backup is not stored yet");
+        tracing::debug!(%error, name, value, "a setting of the backup is not stored yet");
     }
 }
 

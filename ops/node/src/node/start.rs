@@ -347,7 +347,9 @@ fn open(
         location.announce(&cluster);
         let has_key = !config.snapshot.key.as_os_str().is_empty();
         let folder = Some(data.path().to_owned());
-        cluster.enable_log_backup(cluster::LogBackupSettings { window: config.snapshot.window, has_key, folder })?;
+        let is_plain = has_key && !location.encrypts();
+        let settings = cluster::LogBackupSettings { window: config.snapshot.window, has_key, is_plain, folder };
+        cluster.enable_log_backup(settings)?;
     }
     let surroundings = Surroundings {
         events,

@@ -395,6 +395,28 @@ async fn history_ended_by_a_closed_pipe_or_a_signal_leaves_no_files() {
     assert_eq!(file_count(), 0);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn restart_without_the_window_and_the_plain_key_continues_the_backup() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().display().to_string();
+    let program = logging_vault(&place);
+    let process = program.start();
+    until_restorable(&process.admin).await;
+    wait::until("the window is stored", || async {
+        let shown = Cli::new(ABIDE, &process).ok("cluster config get snapshot_window").to_string();
+        shown.contains("86400000").then_some(()).ok_or(shown)
+    })
+    .await;
+    process.stop();
+
+    let program = program.env("ABIDE_SNAPSHOT__WINDOW", "0s").env("ABIDE_SNAPSHOT__KEY", "");
+    let process = program.start();
+    deposit(&process.ingress, "ada", 5).await;
+    until_restorable(&process.admin).await;
+    process.kill();
+    assert_eq!(balance_after_restore(&place, &[], "ada").await.1, 5);
+}
+
 #[test]
 fn window_without_a_choice_of_key_is_refused() {
     let folder = tempfile::tempdir().unwrap();

@@ -11,7 +11,7 @@ use abide_model::command::SetSetting;
 use abide_model::effect::Answer;
 use abide_model::quota;
 use abide_model::setting::{
-    IMPORTED_IDS, NODES_WINDOW, PARTITION_BUILDS, SETTINGS, SNAPSHOT_RETENTION, SNAPSHOT_WINDOW, Setting,
+    IMPORTED_IDS, NODES_PLAIN, NODES_WINDOW, PARTITION_BUILDS, SETTINGS, SNAPSHOT_RETENTION, SNAPSHOT_WINDOW, Setting,
 };
 use abide_model::table::{SettingRow, Settings};
 use abide_model::view::ReadError;
@@ -24,7 +24,7 @@ pub(super) fn carry_out(txn: &mut Txn<'_>, command: SetSetting) -> Result<Answer
     if txn.has_level(history::NAMED_QUOTAS) && quota::QuotaSubject::of_setting(&command.name).is_some() {
         return super::quota::carry_out(txn, command);
     }
-    let internal = (command.name == NODES_WINDOW.name).then_some(&NODES_WINDOW);
+    let internal = [&NODES_WINDOW, &NODES_PLAIN].into_iter().find(|setting| setting.name == command.name);
     let Some(setting) = Setting::named(&command.name).or(internal) else {
         let names: Vec<_> = SETTINGS.iter().map(|setting| setting.name).collect();
         let shown: String = command.name.chars().take(64).collect();

@@ -31,7 +31,7 @@ pub struct BackupStatus {
     /// The window of the continuous backup that applies to this node, in ms; 0 if it is off.
     #[prost(uint64, tag = "11")]
     pub window_ms: u64,
-    /// Whether the node uploads no log, because `snapshot.key` is empty.
+    /// Whether the node uploads no log, because `snapshot.key` is empty and the cluster has not accepted a plain log.
     #[prost(bool, tag = "12")]
     pub lacks_key: bool,
     /// The known end of each group's log in the store. Replicas keep the later entries.
@@ -58,6 +58,9 @@ pub struct BackupStatus {
     /// The last gap that this process has found, which may not be in the store yet.
     #[prost(message, optional, tag = "20")]
     pub last_gap: Option<GapStatus>,
+    /// Whether `snapshot.key` is `plain`.
+    #[prost(bool, tag = "21")]
+    pub accepts_plain: bool,
 }
 
 /// See [`abide_snapshot::LogGap`].

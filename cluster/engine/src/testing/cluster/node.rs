@@ -187,7 +187,8 @@ async fn start_and_run(
     if let Some(backups) = &world.plan.backups {
         let folder = backups.folder.join(&info.store_uuid);
         std::fs::create_dir_all(&folder).expect("the plan's folder is writable");
-        let settings = LogBackupSettings { window: backups.window, has_key: true, folder: Some(folder) };
+        let settings =
+            LogBackupSettings { window: backups.window, has_key: true, is_plain: false, folder: Some(folder) };
         cluster.enable_log_backup(settings).expect("the plan's folder is readable");
     }
     let service = PeerService::new(handle.clone(), Health::default(), false);
