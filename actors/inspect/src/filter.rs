@@ -203,6 +203,8 @@ impl Filter {
 
     /// Leaves out repeated and cancelled invocations, so that a restart in bulk does not run them. A filter that lists
     /// ids, or whose `error` names a cancellation, keeps the cancelled ones.
+    ///
+    /// Without ids, it also leaves out successful repeats. The same order given twice would otherwise run their work again.
     #[must_use]
     pub fn for_restart(mut self) -> Self {
         let names_cancellation = self.error.as_ref().is_some_and(|part| part.to_lowercase().contains("cancel"));

@@ -8,7 +8,7 @@ use std::fmt;
 use std::ops::ControlFlow;
 use std::str::FromStr;
 
-use abide_api::{Invocation, Status};
+use abide_api::{Finish, Invocation, Status};
 use abide_model::id::{InvocationId, Millis, PartitionId, PartitionKey};
 use abide_model::table::{
     Applied, Completions, Group, Invocations, Listings, Results, StatusKind, Table, TimerKind, Timers, result,
@@ -388,7 +388,10 @@ fn walk(
         let last = range.scan_matches(view, budget, |id, invocation| {
             results += usize::from(invocation.status == Status::Completed);
             if plan.filter.matches(id, &invocation, plan.now) {
+                let is_successful_repeat =
+                    invocation.restarted_from.is_some() && invocation.completion_result == Some(Finish::Success);
                 let is_skipped = (plan.filter.skips_repeated && invocation.repeated_as.is_some())
+                    || (plan.filter.skips_repeated && plan.filter.ids.is_empty() && is_successful_repeat)
                     || (plan.filter.skips_cancelled && has_failed_after_cancel(view, id, &mut journal_budget)?);
                 if !is_skipped {
                     found.push((id, invocation));

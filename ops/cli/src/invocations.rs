@@ -75,8 +75,8 @@ pub(crate) enum InvocationsCommand {
     Purge(SelectionArgs),
     /// Delete the journals of completed invocations and keep their results.
     PurgeJournal(SelectionArgs),
-    /// Run completed invocations again as new invocations, and remove their dead letters. A filter skips cancelled ones
-    /// and those that were already repeated. A single id asks before a second repeat.
+    /// Run completed invocations again as new invocations, and remove their dead letters. A filter skips cancelled
+    /// ones, those that were already repeated, and successful repeats. A single id asks before a second repeat.
     #[command(visible_alias = "restart-as-new")]
     Restart {
         #[command(flatten)]

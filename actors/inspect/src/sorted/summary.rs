@@ -164,6 +164,7 @@ impl Summary {
             restartable: row.journal_len > 0
                 && !row.remembered
                 && row.repeated_as.is_empty()
+                && (row.restarted_from.is_empty() || finish != Some(Finish::Success))
                 && row.target.as_ref().is_some_and(repeats),
             ..common!(id, row, &row.version, &error, cause)
         }

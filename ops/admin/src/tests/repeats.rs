@@ -96,6 +96,18 @@ async fn payout_that_ran_again_is_neither_sent_again_nor_rerun() {
 }
 
 #[tokio::test]
+async fn bulk_restart_given_twice_skips_the_successful_repeat() {
+    let api = bank().await;
+    api.engine.attach(api.invoke("Bank", "pay", json!({ "input": 50 })).await).await.unwrap();
+    let restart_all = || batch(&api, "restart-as-new", json!({ "filter": "handler=pay" }));
+    let repeat = restart_all().await["succeeded"][0]["new_invocation_id"].as_str().unwrap().to_owned();
+    api.engine.attach(repeat.parse().unwrap()).await.unwrap();
+
+    assert_eq!(restart_all().await["matched"], 0);
+    api.restart(repeat, "", "").await.unwrap();
+}
+
+#[tokio::test]
 async fn one_of_two_concurrent_operators_wins_also_after_a_confirmation() {
     let api = bank().await;
     let failed = api.failed_payout().await;

@@ -246,7 +246,9 @@ fn preview(
         context.output.note(&format!("{} {verb} `{filter}`{less}.", invocations(matched)));
         if order.verb == InvocationOrder::Restart {
             context.output.note("Cancelled invocations are skipped, unless the filter has ids or `error=cancel`.");
-            context.output.note("Invocations that were already repeated are skipped too.");
+            context
+                .output
+                .note("Invocations that were already repeated are skipped too, and so are successful repeats.");
         }
         if matched > 0 {
             // Show only invocations that the order applies to, as the dry run counts them.
