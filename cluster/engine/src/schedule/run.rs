@@ -162,7 +162,8 @@ impl Runner {
             plan.runs.iter().map(|at| self.run(definition, *at, now).map(|(_, invoke)| invoke)).collect();
         match runs {
             Ok(runs) if runs.is_empty() => {
-                let fault = format!("the run at {} was missed: set `catch_up` to start such runs late", Time(due));
+                let remedy = "trigger the schedule now, and set `catch_up` to start such runs late";
+                let fault = format!("the run at {} was missed: {remedy}", Time(due));
                 ScheduleFire { fault, ..fire }
             }
             Ok(runs) => ScheduleFire { runs, ..fire },
