@@ -4,6 +4,8 @@
 set -euo pipefail
 
 packages=(prometheus curl iproute2 iptables chromium chromium-driver buildah jq procps shellcheck systemd postgresql pgbouncer)
+# A test sends a WebSocket through the manual's proxy.
+packages+=(nginx-light)
 # CI links librdkafka with the system's OpenSSL.
 packages+=(libssl-dev pkg-config)
 python3 -c 'import ensurepip, venv' 2>/dev/null || packages+=(python3-venv)
@@ -56,7 +58,10 @@ as_root env DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-re
 # Nor at the next boot.
 if command -v systemctl >/dev/null; then
     for package in "${missing[@]}"; do
-        case $package in prometheus | postgresql | pgbouncer) as_root systemctl disable "$package" || true ;; esac
+        case $package in
+            prometheus | postgresql | pgbouncer) as_root systemctl disable "$package" || true ;;
+            nginx-light) as_root systemctl disable nginx || true ;;
+        esac
     done
 fi
 install_python_tools

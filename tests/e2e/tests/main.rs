@@ -52,6 +52,7 @@ mod kafka;
 mod kill9_bank;
 mod limits;
 mod logs;
+mod nginx;
 mod odd_inputs;
 mod operators;
 mod order;

@@ -6,7 +6,6 @@
 mod clients;
 mod harm;
 mod load;
-mod nginx;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,9 +19,9 @@ use tokio::task::{JoinSet, block_in_place};
 
 use crate::app;
 use crate::deployments::{self, Service};
+use crate::nginx::{self, Nginx};
 use clients::Clients;
 use harm::{Harm, Outage};
-use nginx::Nginx;
 
 pub(crate) const ABIDE: &str = env!("CARGO_BIN_EXE_e2e-abide");
 pub(crate) const STOP_WAIT: &str = "ABIDE_HANDLERS__STOP_WAIT";

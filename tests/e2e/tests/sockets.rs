@@ -9,7 +9,7 @@ use axum::Router;
 use axum::extract::{Path, State, WebSocketUpgrade, ws};
 use axum::response::Response;
 use axum::routing::get;
-use e2e::wait;
+use e2e::{Http, skip, wait};
 use futures_util::{SinkExt as _, StreamExt as _};
 use rustls::pki_types::ServerName;
 use tempfile::TempDir;
@@ -19,6 +19,8 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::{self, Message};
+
+use crate::nginx::{self, Nginx};
 
 /// Larger than the listener's pipe, so that a stop usually finds a frame half sent.
 const FLOOD_BYTES: usize = 100_003;
@@ -155,6 +157,24 @@ async fn socket_carries_large_messages_and_the_closing_handshake() {
     assert_eq!(receive(&mut socket).await, Message::Close(None));
     assert!(socket.next().await.is_none());
     node.stop().await;
+}
+
+#[tokio::test]
+async fn socket_through_the_nginx_of_the_manual_echoes_and_closes_at_a_stop() {
+    let Some(program) = nginx::installed() else { return skip("no nginx; ops/ci/install.sh installs it") };
+    let (node, _dir) = start(|_| {}).await;
+    let proxy = Nginx::start(program, &[Http::new(node.ingress_url())]).await;
+    assert_eq!(proxy.http.get("/").expect().await.text(), "home");
+
+    // A browser names its page, which the node compares with `Host`.
+    let mut request = format!("ws://{}/echo", proxy.address).into_client_request().unwrap();
+    request.headers_mut().insert("origin", proxy.http.base().parse().unwrap());
+    let stream = TcpStream::connect(&proxy.address).await.unwrap();
+    let (mut socket, _) = tokio_tungstenite::client_async(request, stream).await.unwrap();
+    assert_echoes(&mut socket, Message::binary(vec![7; FLOOD_BYTES])).await;
+
+    node.stop().await;
+    assert!(is_going_away(&receive(&mut socket).await));
 }
 
 #[tokio::test]

@@ -9,22 +9,25 @@ use e2e::{Http, free_port, wait};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use super::POLL_INTERVAL;
-
-const MANUAL: &str = include_str!("../../../../ops/manual/src/operate/deploy.md");
+const MANUAL: &str = include_str!("../../../ops/manual/src/operate/deploy.md");
 /// The time that the manual makes a rollout wait after a node has become ready.
-pub(super) const ROLLOUT_PAUSE: Duration = Duration::from_secs(3);
+pub(crate) const ROLLOUT_PAUSE: Duration = Duration::from_secs(3);
 
-pub(super) struct Nginx {
+/// Returns the program, if it is installed. Debian puts it outside of an ordinary user's `PATH`.
+pub(crate) fn installed() -> Option<&'static str> {
+    ["nginx", "/usr/sbin/nginx"].into_iter().find(|program| Command::new(program).arg("-v").output().is_ok())
+}
+
+pub(crate) struct Nginx {
     master: Child,
     prefix: TempDir,
-    address: String,
-    pub(super) http: Http,
+    pub(crate) address: String,
+    pub(crate) http: Http,
 }
 
 impl Nginx {
     /// Starts `program` in front of the given ingresses.
-    pub(super) async fn start(program: &str, nodes: &[Http]) -> Self {
+    pub(crate) async fn start(program: &str, nodes: &[Http]) -> Self {
         let prefix = tempfile::tempdir().unwrap();
         // The workers of root run as another user.
         fs::set_permissions(prefix.path(), Permissions::from_mode(0o755)).unwrap();
@@ -35,7 +38,7 @@ impl Nginx {
         command.arg("-p").arg(prefix.path()).args(["-c", "nginx.conf", "-e", "error.log"]);
         let master = command.spawn().unwrap_or_else(|error| panic!("{program}: {error}"));
         let nginx = Self { master, prefix, http: Http::new(format!("http://{address}")), address };
-        wait::within(wait::PATIENCE, POLL_INTERVAL, "nginx serves", || async {
+        wait::until("nginx serves", || async {
             nginx.http.get("/restate/health").answer().await.map(drop).map_err(|lost| (lost, nginx.log()))
         })
         .await;
@@ -43,12 +46,12 @@ impl Nginx {
     }
 
     /// Replaces the list of nodes, and reloads the configuration.
-    pub(super) fn set_nodes(&self, nodes: &[Http]) {
+    pub(crate) fn set_nodes(&self, nodes: &[Http]) {
         fs::write(self.prefix.path().join("nginx.conf"), configuration(&self.address, nodes)).unwrap();
         kill_process(Pid::from_child(&self.master), Signal::HUP).unwrap();
     }
 
-    pub(super) fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.prefix.path().join("error.log")).unwrap_or_default()
     }
 }
