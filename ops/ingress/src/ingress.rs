@@ -11,6 +11,7 @@
 //! | `path`, `request`, `headers`, `target`, `body` | parse a request |
 //! | `access`, `directory`, `visitor` | decide who may call a handler; clients see only public handlers and their invocations |
 //! | `answer`, `error`, `trace` | build the response and its span |
+//! | `refusal_log` | the warnings about refused origins |
 //! | `router` | a program's own routes on the same port |
 
 mod access;
@@ -26,6 +27,7 @@ mod invoke;
 mod live;
 mod path;
 mod query_token;
+mod refusal_log;
 mod request;
 mod result;
 mod retention;
@@ -62,7 +64,8 @@ use axum::extract::ConnectInfo;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use http::{Method, Request, Version};
+use http::request::Parts;
+use http::{HeaderValue, Method, Request, Version};
 use http_body::Body;
 use hyper::service::service_fn;
 use tower_service::Service;
@@ -72,13 +75,14 @@ use self::body::{RequestBody, UnreadBody};
 use self::directory::DirectoryCache;
 use self::error::IngressError;
 pub use self::live::{LiveBody, LiveIngress};
+use self::refusal_log::RefusalLog;
 use self::route::Observation;
 use self::router::{ListenerBody, ProgramRouter};
 pub use self::router::{RouterContext, RouterFactory};
 use self::trace::RequestSpan;
 use self::visitor::VisitorLimits;
 use crate::listener::{ConnectionLimit, Drained, Listener, ListenerSettings, STALL_TIMEOUT};
-use crate::origin::OriginPolicy;
+use crate::origin::{OriginError, OriginPolicy};
 use crate::shares::Shares;
 use crate::upload::{UploadTimeouts, Uploads};
 
@@ -229,6 +233,7 @@ struct IngressState {
     /// Ends the open responses once the listener closes.
     stopping: Stop,
     origins: OriginPolicy,
+    refusal_log: RefusalLog,
     /// Whether handlers may receive credential headers.
     credentials: bool,
     metrics: ListenerMetrics,
@@ -252,6 +257,7 @@ impl IngressState {
             unsent_events: Shares::new(live::UNSENT_BYTES_MAX),
             stopping: Stop::default(),
             origins: settings.origins.clone(),
+            refusal_log: RefusalLog::default(),
             authenticator,
             credentials: settings.credentials,
             metrics: ListenerMetrics::new("ingress"),
@@ -303,6 +309,11 @@ impl IngressState {
         tokio::join!(listener.serve(service, connections, stop, drain), end_responses).0
     }
 
+    /// Applies [`OriginPolicy::check`], and logs a new refusal.
+    fn check_origin(&self, head: &Parts) -> Result<Option<HeaderValue>, OriginError> {
+        self.origins.check(&head.method, &head.uri, &head.headers).inspect_err(|error| self.refusal_log.report(error))
+    }
+
     async fn answer(self: &Arc<Self>, client: IpAddr, request: Request<impl RequestBody>) -> BufferedResponse {
         let begun = Instant::now();
         let _in_flight = self.metrics.enter();
@@ -312,7 +323,7 @@ impl IngressState {
         let directory = self.directories.now();
         let mut observed = Observation { metrics: &directory.unknown, span: RequestSpan::default() };
         let mut slot = self.request_slots.reservation(client);
-        let (allowed_origin, answered) = match self.origins.check(&head.method, &head.uri, &head.headers) {
+        let (allowed_origin, answered) = match self.check_origin(&head) {
             Err(foreign) => (None, Err(foreign.into())),
             Ok(allowed_origin) if !slot.grow(1) => (allowed_origin, Err(IngressError::TooMany)),
             Ok(allowed_origin) => tokio::select! {

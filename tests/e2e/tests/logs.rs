@@ -52,6 +52,24 @@ async fn json_log_with_a_panic_or_a_failed_start_has_only_json() {
     assert!(own[0]["fields"]["message"].as_str().unwrap().contains("not today"));
 }
 
+#[tokio::test]
+async fn refused_origin_or_host_is_logged_once_with_its_remedy() {
+    let program = Program::new(app("life"));
+    let node = program.start();
+    for _ in 0..3 {
+        for (name, value) in [("origin", "https://app.example"), ("host", "node.example")] {
+            assert_eq!(node.ingress.json("/Diary/note", "hi").header(name, value).expect().await.status, 403);
+        }
+    }
+    node.terminate();
+
+    let log = node.ended().stderr;
+    let lines: Vec<_> = log.lines().filter(|line| line.contains("refused a request")).collect();
+    assert_eq!(lines.len(), 2, "{log}");
+    assert!(lines[0].contains("`https://app.example`") && lines[0].contains("`ingress.origins`"), "{log}");
+    assert!(lines[1].contains("`node.example`") && lines[1].contains("`ingress.hosts`"), "{log}");
+}
+
 /// Returns a program whose standard error is a pipe that has no reader yet.
 fn piped_program(format: &str) -> Program {
     let mut program = Program::new(app("life")).env("ABIDE_LOG__FORMAT", format).env("RUST_BACKTRACE", "0");

@@ -181,7 +181,7 @@ impl IngressState {
         body: RequestBody,
         slot: &mut Reservation,
     ) -> Result<AdmittedRequest, IngressError> {
-        self.origins.check(&head.method, &head.uri, &head.headers)?;
+        self.check_origin(head)?;
         if !slot.grow(1) {
             return Err(IngressError::TooMany);
         }
