@@ -2,10 +2,11 @@
 //! peer can hold.
 //!
 //! `pool` limits the number of connections, and `connection` their buffers and idle time. `socket` serves a
-//! connection after its upgrade to a WebSocket.
+//! connection after its upgrade to a WebSocket, and `cleanup` waits for its route at a stop.
 
 mod activity;
 mod body;
+mod cleanup;
 mod connection;
 mod frames;
 mod pool;
@@ -28,6 +29,7 @@ use abide_engine::metrics::Rejections;
 use abide_engine::shutdown::Stop;
 use abide_macros::boxed;
 use axum::Router;
+use futures_util::FutureExt as _;
 use http::{Request, Response};
 use hyper::body::Body;
 use hyper::service::{Service, service_fn};
@@ -227,7 +229,14 @@ impl Listener {
             }
             sleep(drain).await;
         };
-        Drained { cut: pool.drain(expiry).await }
+        let expiry = expiry.shared();
+        let cut = pool.drain(expiry.clone()).await;
+        tokio::select! {
+            biased;
+            () = expiry => {}
+            () = server.cleanups.finish() => {}
+        }
+        Drained { cut }
     }
 }
 

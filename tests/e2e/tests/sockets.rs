@@ -1,5 +1,7 @@
 //! WebSockets on a program's router.
 
+mod cleanup;
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 

@@ -33,6 +33,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::activity::{ConnectionActivity, UpgradeParts};
 use super::body::{DrainingService, RequestBody};
+use super::cleanup::SocketCleanups;
 use super::progress::TrackedStream;
 use super::socket::SocketSlots;
 use super::stream::ClientStream;
@@ -70,6 +71,7 @@ pub(super) struct HttpServer {
     tls: Option<Arc<ListenerTls>>,
     stop: Stop,
     half_closed: Arc<Semaphore>,
+    pub(super) cleanups: SocketCleanups,
 }
 
 impl HttpServer {
@@ -81,6 +83,7 @@ impl HttpServer {
             tls,
             stop,
             half_closed: Arc::new(Semaphore::new(HALF_CLOSED_MAX)),
+            cleanups: SocketCleanups::new(),
         }
     }
 
@@ -127,7 +130,7 @@ impl HttpServer {
         let Some(stream) = self.establish(stream, &activity).await else { return };
         let service = ObservedService { inner: DrainingService(service), activity: Arc::clone(&activity) };
         let stream = TrackedStream::new(stream, Arc::clone(&activity), Arc::clone(&self.half_closed));
-        let io = TokioIo::new(UpgradableStream::new(stream, Arc::clone(&activity)));
+        let io = TokioIo::new(UpgradableStream::new(stream, Arc::clone(&activity), self.cleanups.guard()));
         let mut connection = pin!(if is_http1 {
             Either::Left(self.http1_builder.serve_connection(io, service).with_upgrades())
         } else {
@@ -205,6 +208,7 @@ impl HttpServer {
         if let Some(relay) = relay {
             // Boxed, so that the tasks of other connections stay small.
             Box::pin(relay.run(&self.stop, *idle_timeout)).await;
+            self.cleanups.note_close();
         }
     }
 }

@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
 use super::activity::ConnectionActivity;
+use super::cleanup::CleanupGuard;
 use super::progress::TrackedStream;
 use super::socket::{CHUNK_BYTES_MAX, SocketRelay};
 
@@ -19,6 +20,7 @@ pub(super) struct UpgradableStream {
     activity: Arc<ConnectionActivity>,
     /// The output between the upgrade and the next flush. It ends with the response 101, so frames start in the pipe.
     handshake: Vec<u8>,
+    _cleanup: CleanupGuard,
 }
 
 enum StreamState {
@@ -27,8 +29,8 @@ enum StreamState {
 }
 
 impl UpgradableStream {
-    pub(super) fn new(stream: TrackedStream, activity: Arc<ConnectionActivity>) -> Self {
-        Self { state: StreamState::Http(stream), activity, handshake: Vec::new() }
+    pub(super) fn new(stream: TrackedStream, activity: Arc<ConnectionActivity>, cleanup: CleanupGuard) -> Self {
+        Self { state: StreamState::Http(stream), activity, handshake: Vec::new(), _cleanup: cleanup }
     }
 
     /// Returns whether hyper is writing the response 101. Those writes never wait, so the flush follows at once.
