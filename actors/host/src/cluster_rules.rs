@@ -20,6 +20,7 @@ struct RulesInForce {
     state_bytes_max: AtomicU64,
     has_random_secrets: AtomicBool,
     has_timer_rules: AtomicBool,
+    has_turn_awakeables: AtomicBool,
     peer_rules: PeerRules,
 }
 
@@ -29,6 +30,7 @@ impl Default for RulesInForce {
             state_bytes_max: Quotas::IMPLIED.state_bytes.into(),
             has_random_secrets: false.into(),
             has_timer_rules: false.into(),
+            has_turn_awakeables: false.into(),
             peer_rules: PeerRules::default(),
         }
     }
@@ -57,10 +59,15 @@ impl ClusterRules {
     pub fn set_level(&self, level: FeatureLevel) {
         self.0.has_random_secrets.store(level.has(level::RANDOM_SECRETS), Ordering::Relaxed);
         self.0.has_timer_rules.store(level.has(level::TIMER_RULES), Ordering::Relaxed);
+        self.0.has_turn_awakeables.store(level.has(level::TURN_AWAKEABLES), Ordering::Relaxed);
     }
 
     pub(crate) fn has_timer_rules(&self) -> bool {
         self.0.has_timer_rules.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_turn_awakeables(&self) -> bool {
+        self.0.has_turn_awakeables.load(Ordering::Relaxed)
     }
 
     /// Makes the random numbers of a new invocation and of its later parts unpredictable, if every node supports that.

@@ -326,6 +326,7 @@ impl ServiceTurnEnd {
             outcome: Some(self.outcome),
             incarnation,
             cancels: self.messages.cancels,
+            awakeables: self.messages.awakeables,
             removal: self.messages.removal,
             collections: Vec::new(),
             unique: Vec::new(),

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use abide_model::collection::{CollectionChange, CollectionId};
-use abide_model::command::{FieldChange, Invoke, Target};
+use abide_model::command::{AwakeableCompletion, FieldChange, Invoke, Target};
 use abide_model::effect::Work;
 use abide_model::erasure::Removal;
 use abide_model::error::TOO_LARGE;
@@ -86,6 +86,7 @@ pub(crate) struct Messages {
     pub(crate) sends: Vec<Invoke>,
     /// Binary ids of the invocations to cancel.
     pub(crate) cancels: Vec<Bytes>,
+    pub(crate) awakeables: Vec<AwakeableCompletion>,
     pub(crate) removal: Option<Box<Removal>>,
     /// The unique indexes in which the turn claims a value.
     pub(crate) unique: Vec<IndexDefinition>,
@@ -93,7 +94,7 @@ pub(crate) struct Messages {
 
 impl Messages {
     pub(crate) fn is_empty(&self) -> bool {
-        self.sends.is_empty() && self.cancels.is_empty() && self.removal.is_none()
+        self.sends.is_empty() && self.cancels.is_empty() && self.awakeables.is_empty() && self.removal.is_none()
     }
 }
 
@@ -175,16 +176,17 @@ fn run_turn<P: Port>(
         let mut cx = Turn::new(start(env, request));
         let result = instance.turn(handler, &mut cx, request.input.clone());
         let cancels = cx.take_cancels();
+        let awakeables = cx.take_awakeables();
         let removal = cx.take_removal();
         let failed = |failure| TurnError::Failed(bounded(failure));
         let value = result.map_err(failed)?;
         let create = || CollectionId { created_at: env.now().0, nonce: env.random.u64() };
         let state = baseline.save(executable, instance.as_ref(), before, entries, create);
         let state = state.map_err(broken)?.map_err(failed)?;
-        Ok((value, state, cx.into_sends(), cancels, removal))
+        Ok((value, state, cx.into_sends(), cancels, awakeables, removal))
     });
     env.count_turn(service, handler, begun.elapsed());
-    let (value, SavedState { mut fields, mut collections }, sends, cancels, removal) = match ran {
+    let (value, SavedState { mut fields, mut collections }, sends, cancels, awakeables, removal) = match ran {
         Ok(done) => done?,
         Err(panic) => return Err(TurnError::Broken(AttemptFault::panic(panic))),
     };
@@ -201,7 +203,12 @@ fn run_turn<P: Port>(
     if !collections.is_empty() {
         env.metrics.count_entries(&collections);
     }
-    check_count(sends.len() + cancels.len()).map_err(TurnError::Failed)?;
+    check_count(sends.len() + cancels.len() + awakeables.len()).map_err(TurnError::Failed)?;
+    if !awakeables.is_empty() && !env.settings.cluster_rules.has_turn_awakeables() {
+        let text = "a turn that completes an awakeable waits for the newest feature level: upgrade all nodes, and remove \
+                    `upgrade.hold_level`";
+        return Err(TurnError::Broken(AttemptFault::missing(Failure::new(503, text))));
+    }
     let changes = changes(before, &fields);
     if let Some(large) = changes.iter().find(|change| size(change) > STATE_VALUE_BYTES_MAX) {
         let field = &large.field;
@@ -219,8 +226,8 @@ fn run_turn<P: Port>(
         record_order(&mut sends, &cancels);
     }
     let cancels = cancels.iter().map(|cancel| Bytes::copy_from_slice(&cancel.target.to_bytes())).collect();
-    let done =
-        TurnOutput { value, fields, changes, collections, messages: Messages { sends, cancels, removal, unique } };
+    let messages = Messages { sends, cancels, awakeables, removal, unique };
+    let done = TurnOutput { value, fields, changes, collections, messages };
     check_whole(env, request, &done).map_err(TurnError::Failed)?;
     Ok(done)
 }
@@ -232,7 +239,7 @@ fn record_order(sends: &mut [Invoke], cancels: &[TurnCancel]) {
     }
 }
 
-/// Checks the number of a turn's sends and cancellations.
+/// Checks the number of a turn's sends, cancellations and completions of awakeables.
 pub(crate) fn check_count(count: usize) -> Result<(), Failure> {
     if count <= SENDS_PER_TURN_MAX {
         return Ok(());
@@ -274,7 +281,8 @@ pub(crate) fn check_whole<P: Port>(env: &Env<P>, request: &TurnRequest<'_>, done
     let result = done.value.len();
     let entries: usize = done.collections.iter().map(CollectionChange::encoded_len).sum();
     let changes = entries + done.changes.iter().map(FieldChange::encoded_len).sum::<usize>();
-    let messages: usize = done.messages.sends.iter().map(Invoke::encoded_len).sum();
+    let awakeables: usize = done.messages.awakeables.iter().map(AwakeableCompletion::encoded_len).sum();
+    let messages = awakeables + done.messages.sends.iter().map(Invoke::encoded_len).sum::<usize>();
     let bytes = input + changes + messages + result;
     if bytes <= most {
         return Ok(());

@@ -72,8 +72,8 @@ fn too_large(bytes: usize) -> Failure {
 }
 
 fn without_effects(turn: Turn, failure: Failure) -> Turn {
-    let (changes, sends, cancels, collections, removal) = Default::default();
-    Turn { changes, sends, cancels, collections, removal, outcome: Some(Outcome::failure(failure)), ..turn }
+    let (changes, sends, cancels, awakeables, collections, removal) = Default::default();
+    Turn { changes, sends, cancels, awakeables, collections, removal, outcome: Some(Outcome::failure(failure)), ..turn }
 }
 
 fn failed(append: Append, failure: Failure) -> AttemptFailed {

@@ -468,6 +468,19 @@ pub struct Turn {
     /// The waits whose conditions are false after this turn. Since level 17.
     #[prost(message, repeated, tag = "13")]
     pub still_waiting: Vec<crate::key_wait::WaitId>,
+    /// In the handler's order. Since level 17.
+    #[prost(message, repeated, tag = "14")]
+    pub awakeables: Vec<AwakeableCompletion>,
+}
+
+/// A turn's completion of an awakeable.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct AwakeableCompletion {
+    #[prost(message, required, tag = "1")]
+    pub signal: Signal,
+    /// The number of [`Turn::sends`] and [`Turn::cancels`] that precede it.
+    #[prost(uint32, tag = "2")]
+    pub earlier_messages: u32,
 }
 
 /// An operator's change to an object's state.

@@ -511,6 +511,8 @@ impl fmt::Display for DeploymentId {
 /// Identifies an awakeable. Printed as `sign_1` and the base64url of the invocation id, the optional token and the
 /// signal number (service protocol §0.4). The parser also accepts base64 padding. SDKs of deployments compute this id
 /// themselves, so they receive the token as a suffix of the invocation id.
+///
+/// Its JSON is the printed form, so it can be an argument, a result or a part of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AwakeableId {
     /// The invocation that waits.
@@ -546,6 +548,37 @@ impl fmt::Display for AwakeableId {
         bytes.extend(self.token.iter().flatten());
         bytes.extend(self.signal.to_be_bytes());
         write!(f, "{}{}", Self::PREFIX, URL_SAFE_NO_PAD.encode(bytes))
+    }
+}
+
+impl serde::Serialize for AwakeableId {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.to_string())
+    }
+}
+
+impl<'de> serde::Deserialize<'de> for AwakeableId {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let id: Self = String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)?;
+        // A reserved signal needs no token, so a client's argument could otherwise cancel any invocation.
+        if id.signal < Self::FIRST_SIGNAL {
+            return Err(serde::de::Error::custom("the id names a reserved signal instead of an awakeable"));
+        }
+        Ok(id)
+    }
+}
+
+impl schemars::JsonSchema for AwakeableId {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "AwakeableId".into()
+    }
+
+    fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        schemars::json_schema!({ "type": "string", "description": "An awakeable id" })
     }
 }
 
@@ -721,6 +754,17 @@ mod tests {
             let text = format!("sign_1{}", URL_SAFE_NO_PAD.encode(vec![1; bytes]));
             assert!(text.parse::<AwakeableId>().is_err(), "{bytes} bytes");
         }
+    }
+
+    #[test]
+    fn awakeable_id_in_json_keeps_its_token_and_names_no_reserved_signal() {
+        let id = AwakeableId { invocation: invocation(1, 2), token: Some([7; 16]), signal: AwakeableId::FIRST_SIGNAL };
+        let json = serde_json::to_string(&id).unwrap();
+        assert_eq!(json, format!("\"{id}\""));
+        assert_eq!(serde_json::from_str::<AwakeableId>(&json).unwrap(), id);
+
+        let cancellation = serde_json::to_string(&AwakeableId { signal: 1, ..id }).unwrap();
+        assert!(serde_json::from_str::<AwakeableId>(&cancellation).is_err());
     }
 
     #[test]

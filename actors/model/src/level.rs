@@ -46,6 +46,8 @@ pub const RETAINED_CANCELLATIONS: u8 = LEVEL_17;
 pub const EARLY_PROMISE_EXPIRY: u8 = LEVEL_17;
 /// A named timer has its [cron expression](crate::timer::TimerRule), and can repeat.
 pub const TIMER_RULES: u8 = LEVEL_17;
+/// A turn can complete [awakeables](crate::command::Turn::awakeables). The previous release would drop them.
+pub const TURN_AWAKEABLES: u8 = LEVEL_17;
 /// The result of a transaction keeps the white space after the value of every part.
 pub const SPACED_RESULTS: u8 = LEVEL_17;
 /// A command's timers, expiries and wake-ups end at [`crate::limits::SCANNED_BYTES_PER_COMMAND_SOFT_MAX`].

@@ -51,6 +51,7 @@ pub(crate) fn turn(object: u64, before: u64, number: u64) -> Command {
         outcome: Some(Outcome::success(value)),
         incarnation: 0,
         cancels: Vec::new(),
+        awakeables: Vec::new(),
         removal: None,
         unique: Vec::new(),
         still_waiting: Vec::new(),

@@ -1,5 +1,6 @@
 //! The guide on calls and messages.
 
+mod awakeables;
 mod until;
 
 use std::error::Error;

@@ -1,5 +1,6 @@
 //! Builds typed requests, and sends them from turns and from outside. `flow` sends those of flows.
 
+mod awakeable;
 #[cfg(feature = "axum")]
 mod axum;
 mod batch;

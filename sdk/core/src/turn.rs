@@ -3,6 +3,7 @@
 use std::cell::{RefCell, RefMut};
 use std::sync::OnceLock;
 
+use abide_model::command::{AwakeableCompletion, Signal};
 use abide_model::erasure::{KeySelection, Removal};
 use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::sharing::HeaderRead;
@@ -93,6 +94,7 @@ pub struct Turn {
     random: RefCell<Option<Box<Random>>>,
     sends: RefCell<Vec<OutgoingSend>>,
     cancels: RefCell<Vec<TurnCancel>>,
+    awakeables: RefCell<Vec<AwakeableCompletion>>,
     refused: RefCell<Option<String>>,
     removal: RefCell<Option<Box<Removal>>>,
 }
@@ -107,6 +109,7 @@ impl Turn {
             random: RefCell::default(),
             sends: RefCell::default(),
             cancels: RefCell::default(),
+            awakeables: RefCell::default(),
             refused: RefCell::default(),
             removal: RefCell::default(),
         }
@@ -131,6 +134,13 @@ impl Turn {
     #[must_use]
     pub fn take_cancels(&mut self) -> Vec<TurnCancel> {
         std::mem::take(self.cancels.get_mut())
+    }
+
+    /// Takes the handler's completions of awakeables, in order.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_awakeables(&mut self) -> Vec<AwakeableCompletion> {
+        std::mem::take(self.awakeables.get_mut())
     }
 
     /// Returns the key of this object; empty for services.
@@ -276,7 +286,13 @@ impl Turn {
         self.sends.borrow_mut().push(send);
     }
 
-    /// Makes the turn fail: an argument could not be encoded.
+    pub(crate) fn push_completion(&self, signal: Signal) {
+        let earlier = self.sends.borrow().len() + self.cancels.borrow().len();
+        let earlier_messages = u32::try_from(earlier).unwrap_or(u32::MAX);
+        self.awakeables.borrow_mut().push(AwakeableCompletion { signal, earlier_messages });
+    }
+
+    /// Makes the turn fail, because one of its messages is invalid.
     pub(crate) fn refuse(&self, reason: String) {
         self.refused.replace(Some(reason));
     }

@@ -62,6 +62,7 @@ const HEADERLESS: &[&str] = &[
     "signal",
     "sleep",
     "sleep_until",
+    "take_awakeables",
     "take_cancels",
     "take_removal",
     "timeout",

@@ -79,6 +79,7 @@ mod startup;
 mod supervision;
 mod timers;
 mod tokens;
+mod turn_awakeables;
 mod version;
 mod workflow;
 

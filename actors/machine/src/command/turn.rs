@@ -50,7 +50,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, request: u64, mut turn: Turn) -> Result<(
 /// Returns the failure of a turn that exceeds a limit.
 fn excess(turn: &Turn, sizes: &limits::SizeLimits) -> Option<Failure> {
     let too_large = |what: String| Some(Failure::new(u32::from(TOO_LARGE.0), what));
-    let messages = turn.sends.len() + turn.cancels.len();
+    let messages = turn.sends.len() + turn.cancels.len() + turn.awakeables.len();
     if messages > limits::SENDS_PER_TURN_MAX {
         return too_large(format!("the turn sends {messages} messages, more than allowed"));
     }

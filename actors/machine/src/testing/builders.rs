@@ -176,6 +176,7 @@ pub(crate) fn record(id: InvocationId, accept: Option<Invoke>, base: StateVersio
         outcome: Some(ok("ok")),
         incarnation: 0,
         cancels: Vec::new(),
+        awakeables: Vec::new(),
         removal: None,
         unique: Vec::new(),
         still_waiting: Vec::new(),

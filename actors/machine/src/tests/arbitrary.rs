@@ -394,7 +394,7 @@ prop_compose! {
         let id = accept.as_ref().map_or(id, |invoke| invoke.id.clone());
         let base = base.map(|(version, writer)| StateVersion { version, writer: if version == 0 { 0 } else { writer } });
         let changes = changes.into_iter().map(change).collect();
-        Turn { id, accept: accept.map(Box::new), activation, base, changes, sends, outcome, incarnation, cancels, removal: None, unique: Vec::new(), collections: Vec::new(), still_waiting: Vec::new() }
+        Turn { id, accept: accept.map(Box::new), activation, base, changes, sends, outcome, incarnation, cancels, awakeables: Vec::new(), removal: None, unique: Vec::new(), collections: Vec::new(), still_waiting: Vec::new() }
     }
 }
 

@@ -14,6 +14,7 @@ fn golden_bytes() {
         outcome: Some(Outcome::success(Bytes::from_static(b"5"))),
         incarnation: 0,
         cancels: Vec::new(),
+        awakeables: Vec::new(),
         removal: None,
         unique: Vec::new(),
         still_waiting: Vec::new(),

@@ -118,6 +118,7 @@ fn turn(n: u128, base: StateVersion, value: &str) -> Command {
         outcome: Some(Outcome::success(Bytes::new())),
         incarnation: 0,
         cancels: Vec::new(),
+        awakeables: Vec::new(),
         removal: None,
         unique: Vec::new(),
         still_waiting: Vec::new(),

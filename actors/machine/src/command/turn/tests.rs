@@ -1,4 +1,4 @@
-use abide_model::command::{Append, Body, FieldChange, Invoke, Next, Sink, Turn, Verb};
+use abide_model::command::{Append, AwakeableCompletion, Body, FieldChange, Invoke, Next, Signal, Sink, Turn, Verb};
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;
 use abide_model::limits;
@@ -228,6 +228,34 @@ fn turn_cancels_unstarted_invocation() {
     assert_eq!(world.status(id(30)), "unknown");
     let shipped = effects.iter().filter(|effect| matches!(effect, Effect::Ship { to: PartitionId(1), .. })).count();
     assert_eq!(shipped, 1, "{effects:?}");
+}
+
+#[test]
+fn completions_of_awakeables_keep_their_places_among_other_messages() {
+    use abide_model::command::OutboxBody;
+
+    let mut world = World::of(0, 2);
+    let completion = |unique, earlier_messages| {
+        let signal = Signal { target: bytes(far(unique)), signal: Some(SignalId::Index(17)), ..Signal::default() };
+        AwakeableCompletion { signal, earlier_messages }
+    };
+    let turn = Turn {
+        awakeables: vec![completion(10, 0), completion(12, 1), completion(14, 2), completion(16, 3)],
+        cancels: vec![bytes(far(11)), bytes(far(15))],
+        sends: vec![Invoke { id: bytes(far(13)), earlier_cancels: 1, ..invoke(13, turn_on("q")) }],
+        ..direct(1, version(0, 0), vec![])
+    };
+
+    let mut targets = Vec::new();
+    for effect in world.apply_request(5, Body::Turn(turn)) {
+        let Effect::Ship { message, .. } = effect else { continue };
+        match message.body {
+            Some(OutboxBody::Signal(signal)) => targets.push(signal.target),
+            Some(OutboxBody::Invoke(invoke)) => targets.push(invoke.id),
+            other => panic!("{other:?}"),
+        }
+    }
+    assert_eq!(targets, (10..=16).map(|unique| bytes(far(unique))).collect::<Vec<_>>());
 }
 
 /// A message to the same object queues after the turn that sent it.

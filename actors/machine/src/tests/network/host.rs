@@ -188,6 +188,7 @@ impl Activation {
             outcome: Some(outcome),
             incarnation: 0,
             cancels: Vec::new(),
+            awakeables: Vec::new(),
             removal: None,
             unique: Vec::new(),
             still_waiting: Vec::new(),
