@@ -160,6 +160,30 @@ impl<Zone: chrono::TimeZone> From<chrono::DateTime<Zone>> for Millis {
     }
 }
 
+/// Times beyond the range of jiff, which ends in the year 9999, become its end.
+#[cfg(feature = "jiff")]
+impl From<Millis> for jiff::Timestamp {
+    fn from(time: Millis) -> Self {
+        Self::from_millisecond(time.0.min(LAST_WRITTEN).cast_signed()).unwrap_or(Self::MAX)
+    }
+}
+
+/// Truncates to milliseconds. Times before 1970 become 0.
+#[cfg(feature = "jiff")]
+impl From<jiff::Timestamp> for Millis {
+    fn from(time: jiff::Timestamp) -> Self {
+        Self(u64::try_from(time.as_millisecond()).unwrap_or(0))
+    }
+}
+
+/// Truncates to milliseconds. Times before 1970 become 0.
+#[cfg(feature = "jiff")]
+impl From<jiff::ZonedDateTime> for Millis {
+    fn from(time: jiff::ZonedDateTime) -> Self {
+        time.timestamp().into()
+    }
+}
+
 /// A partition: a contiguous range of the key-hash space with a log and a machine of its own. Printed as `p3`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionId(pub u32);
@@ -668,6 +692,19 @@ mod tests {
         assert_eq!(DateTime::<Utc>::from(time).timestamp_millis(), zoned.timestamp_millis());
         assert_eq!(Millis::from(DateTime::<Utc>::MIN_UTC), Millis(0));
         assert_eq!(Millis::from(DateTime::<Utc>::from(Millis(u64::MAX))), Millis(LAST_WRITTEN));
+    }
+
+    #[cfg(feature = "jiff")]
+    #[test]
+    fn millis_to_and_from_jiff_keep_the_instant_and_saturate() {
+        use jiff::{Timestamp, ZonedDateTime};
+
+        let zoned: ZonedDateTime = "2026-01-01T09:00:00.0079+09:00[Asia/Tokyo]".parse().unwrap();
+        let time = Millis::from(zoned);
+        assert_eq!(time.to_string(), "2026-01-01T00:00:00.007Z");
+        assert_eq!(Timestamp::from(time).to_string(), "2026-01-01T00:00:00.007Z");
+        assert_eq!(Millis::from(Timestamp::MIN), Millis(0));
+        assert_eq!(Timestamp::from(Millis(u64::MAX)), Timestamp::MAX);
     }
 
     /// Unfinished flows are pinned to these ids.

@@ -159,7 +159,7 @@
 //! | `http` | `client::HttpTransport`, which calls a node over HTTP. |
 //! | `https` | TLS for that transport. |
 //! | `axum` | The conversion of [`CallError`] and [`Terminal`] into axum responses. |
-//! | `jiff`, `chrono` | The dates and times of these crates as indexed fields. `chrono` also converts its times to and from `Millis`. |
+//! | `jiff`, `chrono` | The dates and times of these crates as indexed fields. Their instants also convert to and from `Millis`. |
 //! | `uuid` | `Uuid` as an indexed field. |
 //! | `sqlx` | `Flow::transact`: a step that commits exactly once in a Postgres transaction. |
 //! | `s3` | Snapshots to S3 and compatible stores. Snapshots to a folder need no feature. |
