@@ -10,6 +10,7 @@ mod embedding;
 mod erasure;
 mod errors;
 mod indexes;
+mod limits;
 mod options;
 mod ownership;
 #[cfg(feature = "postgres")]

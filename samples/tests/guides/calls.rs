@@ -1,6 +1,7 @@
 //! The guide on calls and messages.
 
 mod awakeables;
+mod race;
 mod until;
 
 use std::error::Error;

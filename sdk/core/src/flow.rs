@@ -500,6 +500,16 @@ impl Flow {
 
     /// Waits for the first of two futures and drops the other. The order of the journal decides, so
     /// every attempt has the same winner.
+    ///
+    /// ```
+    /// # use abide_sdk::{Either, Flow, Terminal};
+    /// async fn find_courier(cx: &Flow) -> Result<Option<String>, Terminal> {
+    ///     match cx.race(cx.signal::<String>("accepted"), cx.signal::<()>("withdrawn")).await {
+    ///         Either::Left(courier) => Ok(Some(courier?)),
+    ///         Either::Right(withdrawal) => withdrawal.map(|()| None),
+    ///     }
+    /// }
+    /// ```
     pub fn race<A: IntoFuture, B: IntoFuture>(&self, a: A, b: B) -> Race<A::IntoFuture, B::IntoFuture> {
         Race::new(a.into_future(), b.into_future())
     }
