@@ -9,7 +9,7 @@ use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use abide_api::Role;
+use abide_api::{Identity, Role};
 use abide_host::Refusal;
 use abide_model::authorization::AccessOperation;
 use abide_model::command::{Outcome, OutcomeKind};
@@ -39,6 +39,12 @@ impl LocalTransport {
     #[must_use]
     pub fn new(engine: Engine) -> Self {
         Self { engine, rights: ClientRights::default() }
+    }
+
+    /// Creates a transport with the permissions of a verified caller. Its services must have their stored names.
+    #[must_use]
+    pub fn for_caller(engine: Engine, caller: Arc<Identity>) -> Self {
+        Self { engine, rights: ClientRights { caller: Some(caller), ..ClientRights::default() } }
     }
 
     fn with_rights(&self, rights: ClientRights) -> Arc<dyn Transport> {

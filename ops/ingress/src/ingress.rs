@@ -13,6 +13,7 @@
 //! | `answer`, `error`, `trace` | build the response and its span |
 //! | `refusal_log` | the warnings about refused origins |
 //! | `router` | a program's own routes on the same port |
+//! | `verified` | the check of tokens for those routes |
 
 mod access;
 mod answer;
@@ -39,6 +40,7 @@ mod subscriptions;
 mod target;
 mod trace;
 mod transaction;
+mod verified;
 mod visitor;
 mod watch;
 
@@ -80,6 +82,7 @@ use self::route::Observation;
 use self::router::{ListenerBody, ProgramRouter};
 pub use self::router::{RouterContext, RouterFactory};
 use self::trace::RequestSpan;
+pub use self::verified::{TokenRefusal, VerifiedCaller};
 use self::visitor::VisitorLimits;
 use crate::listener::{ConnectionLimit, Drained, Listener, ListenerSettings, STALL_TIMEOUT};
 use crate::origin::{OriginError, OriginPolicy};

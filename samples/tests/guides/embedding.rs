@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use abide::client::HttpTransport;
 use abide::prelude::*;
-use abide::{Config, Running, Server, ServerBuilder};
+use abide::{Config, Ingress, Running, Server, ServerBuilder};
 use axum::Router;
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::routing::get;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -64,6 +64,19 @@ async fn home(State(client): State<Client>) -> Result<String, StatusCode> {
     Ok(format!("visitor {visits}"))
 }
 // ANCHOR_END: router
+
+// ANCHOR: token
+fn server_for_members() -> ServerBuilder {
+    Server::builder().bind::<Counter>().router(|node| Router::new().route("/", get(visit)).with_state(node.service()))
+}
+
+async fn visit(State(ingress): State<Ingress>, headers: HeaderMap) -> axum::response::Result<String> {
+    let caller = ingress.authenticate(&headers).await?;
+    let visits = caller.client().object::<Counter>(caller.name()).add(1).await;
+    let visits = visits.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
+    Ok(format!("visit {visits} of {}", caller.name()))
+}
+// ANCHOR_END: token
 
 // ANCHOR: axum
 fn router(node: &Running) -> Router {
@@ -119,6 +132,17 @@ async fn ingress_port_serves_the_router_and_the_handlers() {
     assert_eq!(add_remotely(&node.ingress_url()).await.unwrap(), 10);
     let response = tokio::task::spawn_blocking(move || get_home(address)).await.unwrap().unwrap();
     assert!(response.ends_with("visitor 11"), "{response}");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn route_that_authenticates_is_closed_until_tokens_are_required() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = server_for_members().config(config(dir.path())).start().await.unwrap();
+    let address = node.ingress();
+
+    let response = tokio::task::spawn_blocking(move || get_home(address)).await.unwrap().unwrap();
+    assert!(response.starts_with("HTTP/1.1 403") && response.contains("`auth.required`"), "{response}");
     node.stop().await;
 }
 

@@ -234,6 +234,7 @@ pub use schedules::Schedules;
 #[cfg_attr(docsrs, doc(cfg(feature = "server")))]
 pub use server::{
     Config, Ingress, LiveIngress, RecorderError, Removed, RouterContext, Running, Server, ServerBuilder, StartError,
+    TokenRefusal, VerifiedCaller,
 };
 
 #[cfg(feature = "testing")]

@@ -26,7 +26,7 @@ use crate::supervisor::Supervisor;
 use crate::without_postgres::PostgresProjections;
 
 pub use abide_node::config::Config;
-pub use abide_node::ingress::{Ingress, LiveIngress, RouterContext};
+pub use abide_node::ingress::{Ingress, LiveIngress, RouterContext, TokenRefusal, VerifiedCaller};
 pub use abide_node::node::Removed;
 pub use abide_node::{RecorderError, StartError};
 
@@ -204,7 +204,7 @@ impl ServerBuilder {
     ///
     /// The ingress keeps `/restate/…` and the paths of services, and the router receives all others. Its fallback
     /// receives only GET and HEAD requests. **`auth.required` does not apply to the router**, so each route must check
-    /// its own callers.
+    /// its own callers, for example with [`Ingress::authenticate`].
     ///
     /// `build` runs once while the node starts, and may call `tokio::spawn`. Routes share their threads with the
     /// ingress, so they must not block. A second call replaces the first router.

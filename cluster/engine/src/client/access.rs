@@ -5,6 +5,8 @@
 //! | typed or by id, of a trusted client | always | ignored |
 //! | untyped, of a trusted client | only with `allow_private` | ignored |
 //! | any, of a client that acts as a caller | only with `allow_private` | checked as at the ingress |
+//!
+//! The client of a verified token also keeps that token's services and key prefixes.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
@@ -41,7 +43,10 @@ impl ClientRights {
 
     /// Covers `allows_private` too, so that a batch or transaction lends that right to no request of another client.
     pub(crate) fn identity_hash(&self) -> Option<u64> {
-        let caller = self.caller.as_deref().map(|caller| (&caller.name, caller.role.as_str(), &caller.claims));
+        let caller = self.caller.as_deref().map(|caller| {
+            let Identity { name, issuer, role, claims, services, key_prefixes, .. } = caller;
+            (name, issuer, role.as_str(), claims, services, key_prefixes)
+        });
         let is_plain = caller.is_none() && !self.allows_private;
         (!is_plain).then(|| BuildHasherDefault::<DefaultHasher>::default().hash_one((caller, self.allows_private)))
     }
@@ -66,8 +71,29 @@ impl LocalTransport {
 
         let Some(caller) = &self.rights.caller else { return Ok(()) };
         permission::check_role(caller)
+            .and_then(|()| self.check_token_limits(caller, request))
             .and_then(|()| permission::check_request(caller, self.engine.registry(), service, handler, input))
             .map_err(|refusal| TransportError::Rejected { code: 403, message: refusal.0 })
+    }
+
+    /// Refuses a service or key that the caller's token does not cover.
+    fn check_token_limits(&self, caller: &Identity, request: &OutgoingRequest) -> Result<(), NotPermitted> {
+        if caller.services.is_empty() && caller.key_prefixes.is_empty() {
+            return Ok(());
+        }
+
+        let registry = self.engine.registry();
+        if transaction::is_target(&request.service, &request.handler) {
+            for part in transaction::parse(&request.input).unwrap_or_default() {
+                permission::check_target(caller, registry.stored_name(&part.service), Some(&part.key))?;
+            }
+            return Ok(());
+        }
+
+        // An untyped request could name a permitted key for a service that has none.
+        let is_keyless = registry.get(&request.service).is_some_and(|code| !code.descriptor().kind.is_keyed());
+        let key = request.key.as_deref().filter(|_| !is_keyless);
+        permission::check_target(caller, registry.stored_name(&request.service), key)
     }
 
     /// Refuses a private handler with the status of the ingress. The engine refuses an unknown one.
@@ -105,6 +131,7 @@ impl LocalTransport {
         for part in target.later_parts() {
             self.check_addressed(caller, id, &part.service, &part.handler)?;
         }
+        check_stored_target(caller, &target).map_err(not_permitted)?;
         Ok(Some((target, Requester::vouched(caller))))
     }
 
@@ -135,12 +162,19 @@ impl LocalTransport {
         let Some(caller) = &self.rights.caller else { return Ok(None) };
         permission::check_role(caller).map_err(not_permitted)?;
         let target = self.engine.inspection().target(id).await?.ok_or(EngineError::NotFound(id))?;
+        check_stored_target(caller, &target).map_err(not_permitted)?;
         let registry = self.engine.registry();
         if registry.get(&target.service).is_some_and(|code| code.remote().is_some()) {
             permission::check_handler(caller, registry, &target.service, &target.handler).map_err(not_permitted)?;
         }
         Ok(Some((target, Requester::vouched(caller).with_awakeable())))
     }
+}
+
+/// Refuses an invocation with a service or key that the caller's token does not cover.
+fn check_stored_target(caller: &Identity, target: &Target) -> Result<(), NotPermitted> {
+    permission::check_target(caller, &target.service, target.key.as_deref())?;
+    target.later_parts().iter().try_for_each(|part| permission::check_target(caller, &part.service, Some(&part.key)))
 }
 
 fn not_permitted(refusal: NotPermitted) -> EngineError {

@@ -1,7 +1,7 @@
 //! Serves a program's own axum router on the port of the ingress.
 //!
 //! The ingress keeps `/restate/…` and the paths of services, so no route of the program can shadow a handler. The
-//! router has the listener's limits and its origin policy, but no check of tokens.
+//! router has the listener's limits and its origin policy. A route can check tokens with [`Ingress::authenticate`].
 
 use std::net::{IpAddr, SocketAddr};
 use std::panic::AssertUnwindSafe;
@@ -56,7 +56,8 @@ impl RouterContext {
         self.client.clone()
     }
 
-    /// Returns the ingress as a `tower::Service`, to serve it under a prefix or on another port as well.
+    /// Returns the ingress as a `tower::Service`, to serve it under a prefix or on another port as well. Routes
+    /// also use it to [verify tokens](Ingress::authenticate).
     #[must_use]
     pub fn service(&self) -> Ingress {
         self.service.clone()

@@ -18,6 +18,7 @@ mod spellings;
 #[path = "../../../../cluster/peer/tests/peers/steady_clock.rs"]
 mod steady_clock;
 mod transactions;
+mod verified;
 
 use std::sync::Mutex;
 
