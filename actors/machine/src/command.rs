@@ -16,6 +16,7 @@ mod invoke;
 mod leader_start;
 mod letter;
 mod meta;
+mod occupy;
 mod outbox_ack;
 mod schedule;
 mod signal;
@@ -45,6 +46,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, command: Command) -> Result<(), ReadError
         Some(Body::Control(control)) => control::apply(txn, request, &control),
         Some(Body::FireTimers(_)) => fire_timers::apply(txn),
         Some(Body::TimerRun(run)) => timer_run::apply(txn, *run),
+        Some(Body::Occupy(command)) => occupy::apply(txn, request, &command),
         Some(Body::Deliver(delivery)) => deliver::apply(txn, delivery),
         Some(Body::OutboxAck(ack)) => outbox_ack::apply(txn, ack),
         Some(Body::Letter(order)) => letter::apply(txn, request, &order),

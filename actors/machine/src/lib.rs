@@ -251,7 +251,7 @@ impl Machine {
         let mut txn = Txn::new(view, self, transition);
         command::apply(&mut txn, command)?;
         rule::route::settle(&mut txn)?;
-        rule::repeating_timer::settle(&mut txn)?;
+        rule::removal::settle(&mut txn)?;
         rule::key_wait::settle(&mut txn)?;
         rule::erasure::withhold_attempts(&mut txn)?;
         // Indexes and feeds are derived from the net changes of the command, so they come last.

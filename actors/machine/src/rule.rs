@@ -30,7 +30,8 @@
 //! | state | [`state`] | writes the fields of an object, with their version and TTL |
 //! | | [`state_size`] | limits the size of an object's state |
 //! | | [`collection`] | stores durable maps and logs |
-//! | | [`removal`] | deletes an object |
+//! | | [`removal`] | deletes an object, and ends the work that would create it again |
+//! | | [`occupancy`] | records whether an object has members, and queues its `occupied` turns |
 //! | | [`erasure`] | erases keys with their history |
 //! | results | [`retained_result`] | stores a result until it expires |
 //! | | [`journal_packing`] | packs a small retained journal into its result |
@@ -89,6 +90,7 @@ pub(crate) mod mailbox;
 pub(crate) mod named_timer;
 pub(crate) mod new_id;
 pub(crate) mod notify;
+pub(crate) mod occupancy;
 pub(crate) mod permit;
 pub(crate) mod postpone;
 pub(crate) mod prepared;

@@ -65,7 +65,7 @@ pub(crate) struct Txn<'v> {
     transition: &'v mut Transition,
     /// Messages to this partition, handled before the command ends.
     pub(crate) local: VecDeque<OutboxMessage>,
-    /// The objects whose repeating timers end before the command does.
+    /// The objects whose repeating timers and occupancy end before the command does.
     pub(crate) deleted_objects: Vec<ObjectId>,
     /// The objects whose waiters may have become due.
     pub(crate) key_reviews: Vec<Review>,

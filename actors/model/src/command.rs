@@ -21,6 +21,7 @@ use crate::id::{ActivationId, AwakeableId, InvocationId, Millis, ObjectId, Parti
 use crate::import::ImportCommand;
 use crate::index::claim::ClaimMessage;
 use crate::index::{IndexCommand, IndexDefinition};
+pub use crate::occupancy::Occupy;
 use crate::permit::PermitMessage;
 use crate::protocol::{Code, Failure, Header, RawMessage, SignalId, SignalResult};
 use crate::quota::Quotas;
@@ -62,7 +63,7 @@ pub struct Command {
     pub request: u64,
     #[prost(
         oneof = "Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 25, 26, 27, 28, 29, 35"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 25, 26, 27, 28, 29, 35, 36"
     )]
     pub body: Option<Body>,
 }
@@ -137,6 +138,9 @@ pub enum Body {
     /// Since level 17.
     #[prost(message, boxed, tag = "35")]
     TimerRun(Box<crate::timer::TimerRun>),
+    /// Since level 17.
+    #[prost(message, boxed, tag = "36")]
+    Occupy(Box<Occupy>),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -66,3 +66,6 @@ pub const MARKED_ERRORS: u8 = LEVEL_17;
 pub const SETTLED_CANCELS: u8 = LEVEL_17;
 /// A flow can [free its key](crate::key_wait). The previous release would keep it in the mailbox.
 pub const KEY_WAITS: u8 = LEVEL_17;
+/// Clients can join an object, and the leader reports its [occupancy](crate::occupancy). The previous release lacks
+/// the requests and the command.
+pub const PRESENCE: u8 = LEVEL_17;

@@ -14,6 +14,7 @@
 //! - [`erasure`]: the deletion of objects and the erasure of keys
 //! - [`journal`]: the two stored forms of a journal
 //! - [`key_wait`]: flows that have freed their key until a condition holds
+//! - [`occupancy`]: the objects that have connected members
 //! - [`restart`]: the origin of a restarted or redriven flow
 //! - [`handover`], [`active_build`]: planned moves of a leader; the build that runs a partition
 //! - [`codec`], [`level`]: the envelope of stored values; the gates of this release's new rules
@@ -52,6 +53,7 @@ pub mod journal;
 pub mod key_wait;
 pub mod level;
 pub mod limits;
+pub mod occupancy;
 pub mod permit;
 pub mod protocol;
 pub mod quota;

@@ -75,6 +75,8 @@
 //! | 4B | [`TransactionLines`] | invocation, or the anchor of a line | its neighbours among the waiting transactions |
 //! | 4C | [`Results`] | expiry u64, invocation | the retained result of a completed invocation |
 //! | 52 | [`RepeatingTimers`] | service, key | the object's repeating timers |
+//! | 53 | [`Occupancies`] | service, key, presence handler | its `occupied` turn (the handler has members) |
+//! | 54 | [`OccupiedTurns`] | service, key | the object's latest `occupied` turns |
 
 mod encoding;
 mod fields;
@@ -107,6 +109,8 @@ use crate::id::{InvocationId, Millis, NodeId, ObjectId, PartitionId, ScheduleId}
 use crate::import::{AwayKeyRow, ImportAliasRow, ImportLinkRow};
 use crate::index::claim::{ClaimRow, UniqueValue};
 use crate::index::{IndexDefinitionRow, IndexId, IndexRow};
+use crate::occupancy::OccupiedTurnsRow;
+pub use crate::occupancy::{OccupancyKey, OccupancyRow};
 use crate::permit::{Claimant, LimitId, LimitRow, PermitKey, PermitRow};
 use crate::raw::{ReadError, RowKey};
 use crate::scope_rule::ScopeRulesRow;
@@ -663,6 +667,20 @@ table! {
     RepeatingTimers, 0x52, "repeating timers", ObjectId => RepeatingTimersRow,
     |key, out| { out.text(&key.service); out.text(&key.key); },
     |parts| { Some(ObjectId { service: parts.text()?, key: parts.text()? }) },
+    |key, _value| RowOwner::object(key)
+}
+
+table! {
+    /// The presence handlers that have members. This table and the next exist since level 17.
+    Occupancies, 0x53, "occupancies", OccupancyKey => OccupancyRow,
+    |key, out| { Objects::write_key(&key.object, out); out.text(&key.handler); },
+    |parts| { Some(OccupancyKey { object: Objects::read_key(parts)?, handler: parts.text()? }) },
+    |key, _value| RowOwner::object(&key.object)
+}
+table! {
+    /// An object has this row from its first row in [`Occupancies`] until its own end.
+    OccupiedTurns, 0x54, "occupied turns", ObjectId => OccupiedTurnsRow,
+    |key, out| { Objects::write_key(key, out); }, |parts| { Objects::read_key(parts) },
     |key, _value| RowOwner::object(key)
 }
 

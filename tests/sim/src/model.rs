@@ -17,6 +17,7 @@ mod keep;
 mod kept;
 mod letter;
 mod line;
+mod occupancy;
 mod order;
 mod part;
 mod permit;
@@ -237,6 +238,7 @@ pub(crate) struct ObjectModel {
     expiry_due: u64,
     /// Whether the row stays only until the mailbox is empty.
     is_deleted: bool,
+    is_occupied: bool,
 }
 
 impl Model {
@@ -296,6 +298,7 @@ impl PartitionModel {
             Some(Body::Letter(command)) => self.apply_letter(&command),
             Some(Body::Schedule(command)) => return self.apply_schedule(*command),
             Some(Body::Erasure(command)) => self.apply_erasure(*command),
+            Some(Body::Occupy(command)) => self.occupy(&command),
             Some(Body::Index(command)) => self.unique.apply_index(&command),
             Some(Body::Meta(_) | Body::Import(_) | Body::Feed(_) | Body::Ingest(_) | Body::TimerRun(_)) | None => {}
         }

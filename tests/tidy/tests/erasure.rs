@@ -28,6 +28,8 @@ const DECISIONS: &[(&str, Decision)] = &[
     ("Timers", Follows(&["Invocations", "Schedules"])),
     ("NamedTimers", Follows(&["Invocations"])),
     ("RepeatingTimers", Follows(&["Invocations"])),
+    ("Occupancies", Follows(&["Objects"])),
+    ("OccupiedTurns", Follows(&["Objects"])),
     ("TransactionLines", Follows(&["Invocations"])),
     ("Outbox", Stays("messages that the erased key has sent")),
     ("Sequences", NoData),

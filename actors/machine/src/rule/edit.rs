@@ -37,7 +37,7 @@ use prost::Message;
 use super::complete::{self, EndCause, Record};
 use super::index::unique;
 use super::mailbox::KeyHolder;
-use super::{collection, key_wait, mailbox, repeating_timer, state, state_size};
+use super::{collection, key_wait, mailbox, removal, state, state_size};
 use crate::history;
 use crate::txn::Txn;
 
@@ -176,7 +176,7 @@ pub(crate) fn carry_out(
     }
     let emptied = edit.replace && state::names(txn, object)?.is_empty();
     if emptied {
-        repeating_timer::end_with(txn, object);
+        removal::note_end(txn, object);
     }
     Ok(EditResult { outcome: Outcome::success(Bytes::new()), emptied })
 }

@@ -168,7 +168,7 @@ fn begin(txn: &mut Txn<'_>, erasure: Erasure, spread: Bytes) -> Result<Option<u6
         // The caller of a handler that erases its own key must not read the old state afterwards.
         let object = ObjectId { service: keys.service.clone(), key: keys.key.clone() };
         record.removed.objects = txn.get::<Objects>(&object)?.is_some().into();
-        removal::delete(txn, &object)?;
+        removal::erase(txn, &object)?;
         if record.removed.objects > 0 {
             txn.emit(Effect::StateVoided { object });
         }

@@ -256,7 +256,7 @@ pub(crate) fn forget_completion(txn: &mut Txn<'_>, id: InvocationId, row: &Compl
             return Ok(rows);
         }
         rows += state::clear(txn, &workflow)?;
-        super::repeating_timer::end_with(txn, &workflow);
+        super::removal::note_end(txn, &workflow);
         if let Some(object) = txn.get::<Objects>(&workflow)? {
             state::forget_row(txn, &workflow, &object);
             txn.emit(Effect::StateChanged { object: workflow });

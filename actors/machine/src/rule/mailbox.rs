@@ -283,6 +283,18 @@ pub(crate) fn leave(
     if emptied || state.deleted { edit::forget_emptied(txn, object) } else { Ok(()) }
 }
 
+/// Shortens a lane whose last slot is the empty `place`, because empty slots count towards the mailbox's limit.
+pub(crate) fn reclaim_last(txn: &mut Txn<'_>, object: &ObjectId, place: MailboxPosition) -> Result<(), ReadError> {
+    let mut state = txn.get::<Objects>(object)?.unwrap_or_default();
+    let mut lane = state.lane(place.class);
+    if lane.head < place.seq && lane.tail == place.seq + 1 && at(txn, object, place)?.is_none() {
+        lane.tail = place.seq;
+        state.set_lane(place.class, lane);
+        save(txn, object, &mut state);
+    }
+    Ok(())
+}
+
 /// Passes the key on after its holder has left, and returns the new holder. Skips the slots of cancelled invocations.
 fn advance(
     txn: &Txn<'_>,

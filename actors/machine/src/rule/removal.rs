@@ -12,7 +12,7 @@ use abide_model::id::{InvocationId, ObjectId};
 use abide_model::table::Objects;
 use abide_model::view::ReadError;
 
-use super::{collection, erasure, repeating_timer, state};
+use super::{collection, edit, erasure, occupancy, repeating_timer, route, state};
 use crate::txn::Txn;
 
 /// Applies a removal without a fault. Call it before the invocation completes. Its erasures begin at the end of the
@@ -25,7 +25,7 @@ pub(crate) fn carry_out(
 ) -> Result<(), ReadError> {
     if let Some(object) = target.writable_object().filter(|_| removal.deletes_object) {
         delete(txn, &object)?;
-        repeating_timer::end_with(txn, &object);
+        note_end(txn, &object);
     }
     let own = target.object().filter(|_| removal.erases_own_key);
     let selections = own.map(|own| KeySelection::key(own.service, own.key)).into_iter().chain(removal.erasures);
@@ -48,5 +48,36 @@ pub(crate) fn delete(txn: &mut Txn<'_>, object: &ObjectId) -> Result<(), ReadErr
         txn.put::<Objects>(object, &row);
     }
     txn.emit(Effect::StateChanged { object: object.clone() });
+    Ok(())
+}
+
+/// Removes an object for an erasure, which ends the key's timers and turns itself.
+pub(crate) fn erase(txn: &mut Txn<'_>, object: &ObjectId) -> Result<(), ReadError> {
+    occupancy::forget(txn, object)?;
+    delete(txn, object)
+}
+
+/// Ends the repeating timers and the occupancy of `object` at the end of this command. The timers then include those
+/// that the deleting handler has set.
+pub(crate) fn note_end(txn: &mut Txn<'_>, object: &ObjectId) {
+    txn.deleted_objects.push(object.clone());
+}
+
+/// Ends the repeating timers and the occupancy of the objects that this command has deleted.
+#[inline]
+pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
+    while let Some(object) = txn.deleted_objects.pop() {
+        let had_timers = repeating_timer::end(txn, &object)?;
+        let was_occupied = occupancy::end(txn, &object)?;
+        if !had_timers && !was_occupied {
+            continue;
+        }
+
+        // A waiting run has kept the row of a cleared object.
+        if state::names(txn, &object)?.is_empty() {
+            edit::forget_emptied(txn, &object)?;
+        }
+        route::settle(txn)?;
+    }
     Ok(())
 }

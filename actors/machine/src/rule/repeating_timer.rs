@@ -24,7 +24,7 @@ use abide_model::trace;
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
-use super::{accept, edit, erasure, named_timer, route, start, state};
+use super::{accept, erasure, named_timer, start};
 use crate::txn::Txn;
 
 /// Bounds of the time until a due timer asks the leader again, in ms. The request is lost if the leader changes. The
@@ -180,26 +180,13 @@ pub(super) fn forget(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -
     }
 }
 
-/// Ends the timers of `object` at the end of this command. They then include those that the deleting handler has set.
-pub(crate) fn end_with(txn: &mut Txn<'_>, object: &ObjectId) {
-    txn.deleted_objects.push(object.clone());
-}
-
-/// Ends the timers of the objects that this command has deleted.
-#[inline]
-pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
-    while let Some(object) = txn.deleted_objects.pop() {
-        let Some(listed) = txn.get::<RepeatingTimers>(&object)? else { continue };
-        for id in listed.timers.iter().filter_map(|timer| InvocationId::from_bytes(timer)) {
-            named_timer::withdraw(txn, id)?;
-        }
-        // A waiting run has kept the row of a cleared object.
-        if state::names(txn, &object)?.is_empty() {
-            edit::forget_emptied(txn, &object)?;
-        }
-        route::settle(txn)?;
+/// Ends the timers of a deleted object. Returns whether it had any.
+pub(super) fn end(txn: &mut Txn<'_>, object: &ObjectId) -> Result<bool, ReadError> {
+    let Some(listed) = txn.get::<RepeatingTimers>(object)? else { return Ok(false) };
+    for id in listed.timers.iter().filter_map(|timer| InvocationId::from_bytes(timer)) {
+        named_timer::withdraw(txn, id)?;
     }
-    Ok(())
+    Ok(true)
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::key_wait::Review;
-use super::{caller, collection, expiry, repeating_timer, state_size};
+use super::{caller, collection, expiry, removal, state_size};
 use crate::history;
 use crate::txn::Txn;
 
@@ -211,7 +211,7 @@ pub(crate) fn expire(txn: &mut Txn<'_>, object: &ObjectId, due: Millis) -> Resul
     }
     let fields = clear(txn, object)?;
     forget_row(txn, object, &row);
-    repeating_timer::end_with(txn, object);
+    removal::note_end(txn, object);
     txn.emit(Effect::StateChanged { object: object.clone() });
     Ok(fields + 1)
 }

@@ -26,6 +26,11 @@ pub(crate) fn far(n: u128) -> InvocationId {
     InvocationId { partition_key: PartitionKey(u64::MAX), unique: n }
 }
 
+/// Returns the `n`th id in the range of `key`, where an erasure searches for it.
+pub(crate) fn id_of_key(key: &str, n: u128) -> InvocationId {
+    InvocationId { partition_key: PartitionKey::of(key), unique: n }
+}
+
 pub(crate) fn bytes(id: InvocationId) -> Bytes {
     Bytes::copy_from_slice(&id.to_bytes())
 }

@@ -11,8 +11,8 @@ use abide_model::quota::journal_entry_bytes;
 use abide_model::table::{
     ActiveErasures, AwaitingErasure, Completions, Counts, CrowdedMailboxes, Direction, ErasedRequests, Expiries,
     Expiry, Failures, Group, Invocations, Journals, Lanes, LetterBounds, Letters, Listing, Listings, MailboxPosition,
-    Mailboxes, NamedTimers, Objects, Outbox, Promises, Ready, Receipts, ResultKeys, Results, Schedules, Sequences,
-    States, Status, Table as _, TimerKind, Timers, TransactionLines, result,
+    Mailboxes, NamedTimers, Objects, Occupancies, OccupiedTurns, Outbox, Promises, Ready, Receipts, ResultKeys,
+    Results, Schedules, Sequences, States, Status, Table as _, TimerKind, Timers, TransactionLines, result,
 };
 
 use super::MemoryView;
@@ -30,6 +30,7 @@ pub(super) fn structure(rows: &MemoryView, listed: bool) {
     prepared::structure(rows);
     sizes(rows);
     named_timers(rows);
+    occupancies(rows);
     ordered_results(rows);
     for ((_, id), _) in rows.all::<ResultKeys>() {
         let mut letters = rows.all::<abide_model::table::Letters>().into_iter();
@@ -327,6 +328,15 @@ fn ordered_results(rows: &MemoryView) {
     let pointees: BTreeSet<_> = rows.0.range(from..to).filter_map(|(key, value)| result::pointee(key, value)).collect();
     let keys = rows.all::<Results>().into_iter().map(|(key, _)| Results::encode_key(&key));
     assert_eq!(pointees, keys.collect(), "pointers and ordered results do not match");
+}
+
+fn occupancies(rows: &MemoryView) {
+    for (key, _) in rows.all::<Occupancies>() {
+        assert!(rows.row::<OccupiedTurns>(&key.object).is_some(), "a deletion would miss {key:?}");
+    }
+    for (object, _) in rows.all::<OccupiedTurns>() {
+        assert!(rows.row::<Objects>(&object).is_some(), "the occupancy of {object} outlives it");
+    }
 }
 
 fn named_timers(rows: &MemoryView) {

@@ -3,7 +3,7 @@
 
 use abide_model::command::{
     Append, Attach, AttemptFailed, Body, Control, Deliver, FieldChange, FireTimers, FlowMessage, Form, Invoke,
-    LeaderStart, LetterCommand, MetaAction, MetaCommand, Next, OutboxAck, OutboxBody, OutboxMessage, Outcome,
+    LeaderStart, LetterCommand, MetaAction, MetaCommand, Next, Occupy, OutboxAck, OutboxBody, OutboxMessage, Outcome,
     RaiseFeatures, Response, ScheduleAction, ScheduleCommand, ScheduleDefinition, ScheduleFire, ScheduleNext, Signal,
     Sink, StateEdit, StateVersion, Target, Turn, Verb,
 };
@@ -168,6 +168,7 @@ fn body() -> impl Strategy<Value = Body> {
         1 => (0..3u32).prop_map(|level| Body::Meta(MetaCommand::new(MetaAction::RaiseFeatures(RaiseFeatures { level })))),
         4 => Just(Body::FireTimers(FireTimers {})),
         3 => deliver,
+        3 => occupancies().prop_map(|command| Body::Occupy(Box::new(command))),
         1 => (0..3u32, prop_oneof![0..4u64, Just(u64::MAX)])
             .prop_map(|(by, up_to)| Body::OutboxAck(OutboxAck { by, up_to, cut: 0 })),
     ]
@@ -177,7 +178,8 @@ fn body() -> impl Strategy<Value = Body> {
 const WORKFLOW: &str = "w2";
 
 #[test]
-fn workflow_key_is_local() {
+fn workflow_key_and_occupied_key_are_local() {
+    assert_eq!(PartitionId::of(PartitionKey::of("k"), 2), PartitionId(0));
     assert_eq!(PartitionId::of(PartitionKey::of(WORKFLOW), 2), PartitionId(0));
 }
 
@@ -186,8 +188,30 @@ fn ids() -> impl Strategy<Value = Bytes> {
         12 => (1..7u128).prop_map(|n| bytes(id(n))),
         3 => Just(bytes(run_id(WORKFLOW))),
         2 => (1..3u128).prop_map(|n| bytes(far(n))),
+        2 => occupied_ids(),
         1 => prop::collection::vec(any::<u8>(), 0..30).prop_map(Bytes::from),
     ]
+}
+
+fn occupied_ids() -> impl Strategy<Value = Bytes> {
+    (1..4u128).prop_map(|n| bytes(id_of_key("k", n)))
+}
+
+/// Generates reports for two presence handlers, which may share their turn.
+fn occupancies() -> impl Strategy<Value = Occupy> {
+    let handlers = "[uv]".prop_map(|handler| Some(Target { handler, ..reader() }));
+    let rooms = prop_oneof![9 => handlers, 1 => targets()];
+    let turn_ids = prop_oneof![9 => occupied_ids(), 1 => ids()];
+    (rooms, weighted(0.6), "h|h|g|", turn_ids, option::of(0..400u64)).prop_map(
+        |(target, is_occupied, turn, id, state_ttl_ms)| Occupy {
+            target,
+            is_occupied,
+            turn,
+            id,
+            state_ttl_ms,
+            ..Occupy::default()
+        },
+    )
 }
 
 fn targets() -> impl Strategy<Value = Option<Target>> {

@@ -45,6 +45,7 @@ fn without_tokens(mut body: Body) -> Body {
         | Body::Yield(_)
         | Body::Activate(_)
         | Body::TimerRun(_)
+        | Body::Occupy(_)
         | Body::Index(_) => {}
     }
     body

@@ -34,6 +34,7 @@ fn is_request(body: &Body) -> bool {
         | Body::Feed(_)
         | Body::Ingest(_)
         | Body::Relay(_)
+        | Body::Occupy(_)
         | Body::Index(_) => true,
         Body::Turn(turn) => turn.accept.is_some(),
         Body::AttemptFailed(failed) => failed.accept.is_some(),

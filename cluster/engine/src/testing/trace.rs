@@ -101,6 +101,7 @@ impl Trace {
             Body::Letter(_) => "letter".to_owned(),
             Body::Schedule(_) => "schedule".to_owned(),
             Body::TimerRun(run) => format!("timer run   {}", show(&run.run.id)),
+            Body::Occupy(occupy) => format!("occupied    {} {}", occupy.target.as_ref()?, occupy.is_occupied),
             Body::Erasure(_) => "erasure".to_owned(),
             Body::Index(_) => "index".to_owned(),
             Body::Import(_) => "import".to_owned(),

@@ -135,6 +135,8 @@ impl DividedPartition {
         self.each::<table::ResultKeys>(|(_, id), _| owns(id.partition_key))?;
         self.each::<table::NamedTimers>(|alias, _| owns(alias.partition_key))?;
         self.each::<table::RepeatingTimers>(|object, _| owns_object(object))?;
+        self.each::<table::Occupancies>(|key, _| self.has::<table::OccupiedTurns>(&key.object))?;
+        self.each::<table::OccupiedTurns>(|object, _| owns_object(object))?;
         self.each::<table::Journals>(|(id, _), _| owns(id.partition_key))?;
         self.each::<table::Timers>(|timer, _| owns(timer.invocation.partition_key))?;
         self.each::<table::Listings>(|listing, _| owns(listing.invocation.partition_key))?;

@@ -28,6 +28,7 @@ pub(crate) fn compare(view: &dyn RawView, part: &PartitionModel) -> Check {
     limits(view, part)?;
     super::unique::compare(view, part)?;
     super::part::compare(view, part)?;
+    super::occupancy::compare(view, part)?;
     invocations(view, part)?;
     journals(view, part)?;
     completions(view, part)?;

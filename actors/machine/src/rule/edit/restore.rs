@@ -122,7 +122,7 @@ impl<'a> StateRestore<'a> {
         self.restart_holder(txn)?;
         if self.edit.changes.is_empty() {
             removal::delete(txn, self.object)?;
-            crate::rule::repeating_timer::end_with(txn, self.object);
+            removal::note_end(txn, self.object);
         } else {
             self.switch(txn, &changes)?;
             state::publish(txn, self.object, row.state_ttl_ms, "")?;

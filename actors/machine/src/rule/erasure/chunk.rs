@@ -235,7 +235,7 @@ impl Chunk {
                     )
                 })?;
                 for object in found {
-                    removal::delete(txn, &object)?;
+                    removal::erase(txn, &object)?;
                     txn.emit(Effect::StateVoided { object });
                     // The start has counted a single key.
                     self.removed.objects += u64::from(keys.is_prefix);
