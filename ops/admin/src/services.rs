@@ -6,7 +6,7 @@ use abide_engine::delay;
 use abide_engine::engine::{Engine, is_watchable_turn};
 use abide_model::command::{Access, Form};
 use abide_model::table::{ServiceOverrides, TurnHandlers};
-use abide_sdk::service::ServiceDescriptor;
+use abide_sdk::service::{Payload, ServiceDescriptor};
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::Response;
@@ -78,8 +78,23 @@ async fn service_openapi(State(admin): State<ServicesState>, Path(name): Path<St
 fn read_kind(service: &ServiceDescriptor, name: &str) -> Option<ReadKind> {
     let handler = &service.handlers[service.handler_index(name)?];
     let is_read = service.kind.is_keyed() && handler.access == Access::Shared && handler.form == Form::Turn;
-    let is_stream = handler.options.stream;
-    is_read.then_some(if is_stream { ReadKind::Stream } else { ReadKind::Value })
+    if !is_read {
+        return None;
+    }
+
+    Some(match &handler.options.presence {
+        Some(presence) => ReadKind::Presence { value: value_schema(&presence.value) },
+        None if handler.options.stream => ReadKind::Stream,
+        None => ReadKind::Value,
+    })
+}
+
+/// Returns the schema of a member's value. A member always has one, so `()` is `null` here.
+fn value_schema(value: &Payload) -> serde_json::Value {
+    match value {
+        Payload::Nothing => serde_json::json!({ "type": "null" }),
+        other => other.schema().cloned().unwrap_or_else(|| serde_json::json!({})),
+    }
 }
 
 /// Like [`read_kind`], for a handler of a deployment.

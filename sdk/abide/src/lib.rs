@@ -102,6 +102,11 @@
 //! `#[index]` on a field finds objects by its value: `client.find(Order::by_customer().eq("ada"))`. The index commits
 //! with the state, so it never lags. See [`TypedQuery`], [`Client::find`] and [`Flow::find`].
 //!
+//! # Presence
+//!
+//! Clients can [join](client::PresenceRequest::join) a read handler with `#[handler(presence = Cursor)]`. Its members
+//! see each other, and exchange their newest `Cursor` without a commit.
+//!
 //! # Versions
 //!
 //! With a `version`, a flow finishes on the code that it started on. Keep the old version next to the current one until

@@ -8,6 +8,7 @@ mod follow;
 #[cfg(feature = "http")]
 mod http;
 mod outside;
+mod presence;
 mod query;
 pub(crate) mod received;
 mod request;
@@ -20,6 +21,7 @@ pub use follow::Follow;
 #[cfg(feature = "http")]
 pub use http::{HttpTransport, InvalidBase, InvalidToken};
 pub use outside::{AwakeableClient, Client, InvocationClient, OutsideCaller};
+pub use presence::{Member, PresenceRequest, PresenceRoom};
 pub use query::QueryCall;
 pub(crate) use request::UNENCODABLE;
 pub use request::{Caller, InsideCaller, Request};

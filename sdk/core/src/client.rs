@@ -5,9 +5,9 @@ pub use abide_model::index::IndexQuery;
 pub use abide_model::protocol::{SignalId, SignalResult};
 
 pub use crate::calls::{
-    AwakeableClient, BatchCall, BatchItems, Callable, Caller, Client, Follow, InsideCaller, InvocationClient,
-    OutsideCaller, QueryCall, Request, TransactionCall, TransactionError, TransactionParts, TurnCaller, Watch,
-    last_part_key,
+    AwakeableClient, BatchCall, BatchItems, Callable, Caller, Client, Follow, InsideCaller, InvocationClient, Member,
+    OutsideCaller, PresenceRequest, PresenceRoom, QueryCall, Request, TransactionCall, TransactionError,
+    TransactionParts, TurnCaller, Watch, last_part_key,
 };
 #[cfg(feature = "http")]
 pub use crate::calls::{HttpTransport, InvalidBase, InvalidToken};
@@ -17,4 +17,4 @@ pub use crate::transport::{
     Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, Start, Stop, Transport, TransportError,
 };
 #[doc(hidden)]
-pub use crate::transport::{TypedHandler, TypedHandlers};
+pub use crate::transport::{JoinedRoom, TypedHandler, TypedHandlers};

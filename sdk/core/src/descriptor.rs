@@ -3,6 +3,7 @@
 mod metadata;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use abide_model::command::{Access, Form, Priority};
@@ -41,6 +42,16 @@ pub struct Rate {
     pub count: u32,
     /// The length of the interval.
     pub per: Duration,
+}
+
+/// The options `presence` and `occupied` of a read handler, whose members see each other.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Presence {
+    /// The stored name of the private turn that receives whether the handler has members.
+    pub occupied: Option<String>,
+    /// The type of a member's value.
+    pub value: Payload,
 }
 
 /// Headers that authenticate a caller. [`Options::credentials`] selects those that a handler receives.
@@ -98,6 +109,8 @@ pub struct Options {
     pub eager_steps: Option<bool>,
     /// Whether the handler returns a [`crate::LogPage`], which clients can follow. Handlers only.
     pub stream: bool,
+    /// Present if clients can [join](crate::client::PresenceRequest::join) the handler. Native reads of objects only.
+    pub presence: Option<Arc<Presence>>,
     /// The names that a renamed service or handler received after its stored one. Handlers do not inherit them.
     pub later_names: Vec<String>,
     /// The author's annotations for tools. Handlers do not inherit them from their service.
@@ -137,6 +150,7 @@ impl Options {
             anonymous_indexes: self.anonymous_indexes.clone(),
             eager_steps: self.eager_steps.or(wider.eager_steps),
             stream: self.stream,
+            presence: self.presence.clone(),
             later_names: self.later_names.clone(),
             metadata: self.metadata.clone(),
         }

@@ -45,7 +45,7 @@
 //!
 //! A field of type [`Map`] or [`Log`] can grow without bound, because each entry is stored on its own. Clients can
 //! follow any read handler ([`client::Request::watch`]), and a [`Limit`] bounds the calls to an outside system for the
-//! whole cluster.
+//! whole cluster. Clients that [join](client::PresenceRequest::join) a handler with `presence` see each other.
 //!
 //! Attributes set the retention, retries, limits and code version, see [`macro@object`]. Flows finish on the version
 //! that they started on, and [`KeptHandlers`] keeps earlier versions next to the current one. Stored state outlives its

@@ -4,6 +4,7 @@ mod checked;
 pub mod error;
 pub mod hash_order;
 mod indexes;
+mod presence;
 mod type_of;
 
 use std::future::Future;
@@ -18,12 +19,13 @@ use serde::de::DeserializeOwned;
 
 pub use self::checked::{Unchecked, WithCheck, WithDebug};
 pub use self::indexes::{EmptyStates, StoredIndexOptions, define_index};
+pub use self::presence::{PresenceOwner, PresenceValue, presence_request, requires_presence, with_presence};
 pub use self::type_of::{Decodable, NotDecodable, NotRecodable, Recodable, TypeOf};
 pub use crate::access::AccessRequest;
 pub use crate::attempt::scope::{
     AwaitOperand, BorrowGuard, HelperGuard, at_await, awaited, begin_borrow, enter_helper, hand_over,
 };
-pub use crate::calls::{Callable, Caller, InsideCaller, Request};
+pub use crate::calls::{Callable, Caller, InsideCaller, PresenceRequest, Request};
 pub use crate::changed_values::AsDebug;
 pub use crate::changed_values::equality::{
     DebugPair, EncodablePair, EquatablePair, FieldPair, FieldVisitor, OpaquePair,

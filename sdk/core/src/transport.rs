@@ -81,6 +81,19 @@ pub enum AcceptedStatus {
     PreviouslyAccepted,
 }
 
+/// A member that a transport keeps in its room. Dropping `set` and `lists` leaves.
+///
+/// The member stays although nothing polls `lists`, and joins again after an outage.
+pub struct JoinedRoom {
+    /// The member's id.
+    pub id: String,
+    /// Replaces the JSON of the member's value, without waiting.
+    pub set: Box<dyn Fn(Bytes) + Send + Sync>,
+    /// Yields all members as a JSON array of `{"id", "info", "value"}`, and again after each change. A slow reader skips
+    /// to the newest list. An error is the last item.
+    pub lists: BoxStream<Result<Bytes, TransportError>>,
+}
+
 /// The error of a [`Transport`].
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum TransportError {
@@ -225,6 +238,15 @@ pub trait Transport: Send + Sync + 'static {
         let _ = (request, next);
         let error = TransportError::Unsupported { what: "following a log", instead: "call the handler for each page" };
         Box::pin(stream::iter([Err(error)]))
+    }
+
+    /// Joins a handler with the option `presence`. Returns once the member is admitted and listed.
+    #[doc(hidden)]
+    fn join(&self, request: OutgoingRequest, value: Bytes) -> BoxFuture<'_, Result<JoinedRoom, TransportError>> {
+        let _ = (request, value);
+        let error =
+            TransportError::Unsupported { what: "presence", instead: "use the node's client or `HttpTransport`" };
+        Box::pin(std::future::ready(Err(error)))
     }
 
     /// Returns the JSON of a page or a count, as the ingress does.

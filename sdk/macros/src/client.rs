@@ -47,7 +47,8 @@ fn mentions_c(handler: &HandlerMethod) -> bool {
         Returns::Plain(ty) => ty.as_ref(),
         Returns::Fallible { whole, .. } => Some(whole),
     };
-    quote!(#argument, #result).to_string().split(|c: char| !c.is_alphanumeric()).any(|word| word == "C")
+    let presence = &handler.options.presence.value;
+    quote!(#argument, #result, #presence).to_string().split(|c: char| !c.is_alphanumeric()).any(|word| word == "C")
 }
 
 fn method(handler: &HandlerMethod, caller: &TokenStream) -> TokenStream {
@@ -91,11 +92,18 @@ fn method(handler: &HandlerMethod, caller: &TokenStream) -> TokenStream {
             (quote!(<#whole as #support::Fallible>::Value), quote!(<#whole as #support::Fallible>::Error))
         }
     };
+    let (request_type, request) = match &handler.options.presence.value {
+        Some(presence) => (
+            quote!(#support::PresenceRequest<#caller, #value, #error, #presence>),
+            quote!(#support::presence_request(#request)),
+        ),
+        None => (quote!(#support::Request<#caller, #value, #error>), request),
+    };
     let docs = if docs.is_empty() { format!("Requests `{name}`.", name = name.value()) } else { docs.clone() };
     quote! {
         #[doc = #docs]
         #(#[cfg(#conditions)])*
-        pub fn #ident(#receiver #parameter) -> #support::Request<#caller, #value, #error> {
+        pub fn #ident(#receiver #parameter) -> #request_type {
             #request
         }
     }

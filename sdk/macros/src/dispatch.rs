@@ -62,6 +62,7 @@ impl HandlerMethod {
         if let Some(message) = options.anonymous_conflict(signature.shape) {
             return Err(Error::new(ident.span(), message));
         }
+        options.presence.check(signature.shape, is_stream, options.run.has("anonymous"))?;
         let name = options.name.clone().unwrap_or_else(|| LitStr::new(&ident.unraw().to_string(), ident.span()));
         let Names { stored: name, later } = Names::new(&options.was, name)?;
         options.run.later_names = later;
@@ -116,6 +117,7 @@ impl HandlerMethod {
         let public = if self.options.private { quote!(false) } else { quote!(<#entity as #support::Entity>::PUBLIC) };
         let options = self.options.run.expression();
         let options = if self.is_stream { quote!(#support::as_stream(#options)) } else { options };
+        let options = self.options.presence.add_to(options);
         let (input, output) = self.payloads();
         quote! {
             #(#[cfg(#conditions)])*
@@ -304,7 +306,8 @@ pub(crate) fn implementation(entity: &Ident, receiver: &TokenStream, handlers: &
         let requirement = handler.requirement(has_run);
         let argument = handler.helper_argument();
         let answer = handler.plain_answer();
-        quote!(#(#[cfg(#conditions)])* { #requirement #argument #answer })
+        let presence = handler.options.presence.requirement(&handler.entity);
+        quote!(#(#[cfg(#conditions)])* { #requirement #argument #answer #presence })
     });
     let arms = |shapes: &[Shape]| -> Vec<TokenStream> {
         let numbered = named.iter().enumerate().filter(|(_, (handler, _))| shapes.contains(&handler.signature.shape));

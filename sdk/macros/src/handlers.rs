@@ -9,7 +9,7 @@ use crate::dispatch::{HandlerMethod, check_run, implementation};
 use crate::helper::CalledMethods;
 use crate::kept::KeptArgs;
 use crate::namesakes::Namesakes;
-use crate::{client, guards, header_reads, helper, kept, options};
+use crate::{client, guards, header_reads, helper, kept, options, presence};
 
 pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStream> {
     let kept = kept_options(options)?;
@@ -44,6 +44,12 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
             }
         }
     }
+    // A faulty turn is missing from `handlers`, and its own error is enough.
+    if faults.0.is_none()
+        && let Err(fault) = link_occupied(&mut handlers)
+    {
+        faults.add(fault);
+    }
     // Generate the valid handlers despite errors. Otherwise the compiler would report missing handlers at every use of
     // the type.
     let generated = match kept {
@@ -60,6 +66,21 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     };
     let faults = faults.0.map(Error::into_compile_error);
     Ok(quote!(#item #generated #assertions #faults))
+}
+
+/// Checks the turn that each `occupied` names, and records its stored name.
+fn link_occupied(handlers: &mut [HandlerMethod]) -> Result<()> {
+    for index in 0..handlers.len() {
+        let Some(method) = &handlers[index].options.presence.occupied else { continue };
+
+        let turn = handlers.iter().find(|handler| handler.ident == *method);
+        let turn = turn.ok_or_else(|| presence::unknown_turn(method))?;
+        presence::check_turn(method, &turn.signature, turn.options.private)?;
+
+        let name = turn.name.clone();
+        handlers[index].options.presence.occupied_name = Some(name);
+    }
+    Ok(())
 }
 
 /// Combines all errors of a block into one.

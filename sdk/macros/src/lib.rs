@@ -30,6 +30,7 @@ mod namesakes;
 mod options;
 mod outline;
 mod own_default;
+mod presence;
 mod provided;
 mod save;
 mod signature;
@@ -166,6 +167,14 @@ pub fn workflow(options: TokenStream, item: TokenStream) -> TokenStream {
 /// would get wrong does not compile either; [`macro@unchecked`] lists it.
 ///
 /// `#[handler(anonymous)]` opens a shared turn to callers without a token. It replaces the type's `require`.
+///
+/// # Presence
+/// `#[handler(presence = Cursor)]` lets clients join a shared turn of an object as members, who see each other. The
+/// handler admits each member, and its result is that member's info. Each member also has a `Cursor`, which changes
+/// without a commit. The typed client returns a `PresenceRequest` for such a handler.
+///
+/// `occupied = set_open` beside it names a private turn with one `bool`. That turn runs with `true` when the first
+/// member has come, and with `false` when the last has gone. The two alternate, also through a crash.
 ///
 /// # Earlier versions
 /// Flows finish on the code that they started on. Put the old `async fn`s in another `impl` block under

@@ -10,6 +10,7 @@ use syn::spanned::Spanned as _;
 use syn::{Attribute, Error, Expr, ExprArray, ExprLit, Lit, LitBool, LitFloat, LitInt, LitStr, Meta, Result};
 
 use crate::duration;
+use crate::presence::PresenceArgs;
 use crate::signature::Shape;
 
 type ValueParser = fn(&ParseNestedMeta<'_>) -> Result<TokenStream>;
@@ -37,6 +38,7 @@ pub(crate) struct HandlerArgs {
     /// The earlier names, oldest first.
     pub(crate) was: Vec<LitStr>,
     pub(crate) private: bool,
+    pub(crate) presence: PresenceArgs,
     pub(crate) run: RunOptions,
 }
 
@@ -82,13 +84,18 @@ impl HandlerArgs {
             Ok(())
         } else if meta.path.is_ident("anonymous") {
             self.run.set(meta, "anonymous", quote!(true))
+        } else if meta.path.is_ident("presence") {
+            self.presence.read_value(meta)
+        } else if meta.path.is_ident("occupied") {
+            self.presence.read_occupied(meta)
         } else if meta.path.is_ident("state_ttl") {
             Err(meta.error("state belongs to the object, not to a handler: write `#[object(state_ttl = \"…\")]`"))
         } else if self.run.read(meta)? {
             Ok(())
         } else {
             Err(meta.error(format!(
-                "unknown option; the options are `name = \"…\"`, `was = \"…\"`, `private`, `anonymous`, {}",
+                "unknown option; the options are `name = \"…\"`, `was = \"…\"`, `private`, `anonymous`, \
+                 `presence = Type`, `occupied = method`, {}",
                 RunOptions::examples()
             )))
         }
@@ -138,7 +145,7 @@ impl RunOptions {
         }
     }
 
-    fn has(&self, field: &str) -> bool {
+    pub(crate) fn has(&self, field: &str) -> bool {
         self.fields.iter().any(|(known, _)| *known == field)
     }
 

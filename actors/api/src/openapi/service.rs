@@ -2,7 +2,7 @@
 //!
 //! Generators of types drop extensions, so the TypeScript client derives the kind of a handler from standard fields.
 //! Only a read has a `get` operation, only a stream has an `offset`, and only the run of a workflow has no idempotency
-//! key.
+//! key. Only a handler with presence has a path below `/restate/live/set`.
 
 use serde_json::{Map, Value, json};
 
@@ -16,13 +16,18 @@ const BYTES: &str = "application/octet-stream";
 pub(super) const EVENT_STREAM: &str = "text/event-stream";
 
 /// The response of a native read handler to a GET request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReadKind {
     /// Its result, which clients can also watch.
     Value,
     /// The entries of its log.
     Stream,
+    /// Like [`ReadKind::Value`], and clients can also join as members.
+    Presence {
+        /// The JSON Schema of a member's value.
+        value: Value,
+    },
 }
 
 /// Describes the public handlers of a service, served at `ingress`. `read_kind` classifies a handler by its name.
@@ -33,27 +38,35 @@ pub fn service(service: &Service, ingress: &str, read_kind: impl Fn(&str) -> Opt
     let mut described = Vec::new();
     for handler in service.handlers.iter().filter(|handler| handler.public) {
         let mut extracted = |schema: Option<&Value>, side| Some(extract(schema?, &handler.name, side, &mut types));
-        described.push(Operations {
-            handler,
-            is_keyed: service.kind.is_keyed(),
-            input: extracted(handler.input_json_schema.as_ref(), PayloadSide::Input),
-            output: extracted(handler.output_json_schema.as_ref(), PayloadSide::Output),
-        });
+        let input = extracted(handler.input_json_schema.as_ref(), PayloadSide::Input);
+        let output = extracted(handler.output_json_schema.as_ref(), PayloadSide::Output);
+
+        let mut kind = read_kind(&handler.name);
+        if let Some(ReadKind::Presence { value }) = &mut kind {
+            *value = extract(value, &format!("{} value", handler.name), PayloadSide::Input, &mut types);
+        }
+        described.push((Operations { handler, is_keyed: service.kind.is_keyed(), input, output }, kind));
     }
     let types = SharedTypes::new(&types);
     let accepted = types.link(accepted);
 
     let mut paths = Map::new();
-    for mut operations in described {
+    for (mut operations, kind) in described {
         operations.input = operations.input.map(|schema| types.link(schema));
         operations.output = operations.output.map(|schema| types.link(schema));
         let of = &service.name;
         let name = &operations.handler.name;
         let target = if service.kind.is_keyed() { format!("{of}/{{key}}/{name}") } else { format!("{of}/{name}") };
         let mut call = json!({ "post": operations.call() });
-        match read_kind(name) {
+        match kind {
             Some(ReadKind::Value) => call["get"] = operations.read(),
             Some(ReadKind::Stream) => call["get"] = operations.stream(&types),
+            Some(ReadKind::Presence { value }) => {
+                call["get"] = operations.read();
+                // All handlers share this route. Clients do not send a fragment, so it can tell their types apart.
+                let set = operations.set(&format!("/{target}"), &types.link(value));
+                paths.insert(format!("/restate/live/set#{of}/{name}"), json!({ "post": set }));
+            }
             None => {}
         }
         paths.insert(format!("/restate/send/{target}"), json!({ "post": operations.send(&accepted) }));
@@ -125,6 +138,30 @@ impl Operations<'_> {
             "default": { "description": "The handler failed, the offset is gone, or the request was refused" },
         });
         stream
+    }
+
+    /// Describes the request that replaces a member's `value`. `path` is the template of the joined path.
+    fn set(&self, path: &str, value: &Value) -> Value {
+        let body = json!({
+            "type": "object",
+            "required": ["join", "secret", "sequence", "value"],
+            "properties": {
+                "join": { "type": "string", "description": format!("The joined path: `{path}`") },
+                "secret": { "type": "string", "description": "The secret with which the member has joined" },
+                "sequence": { "type": "integer", "description": "A number that rises with each new value" },
+                "value": value,
+            },
+        });
+        json!({
+            "operationId": format!("{}.set", self.handler.name),
+            "summary": "Replaces the value of a member that has joined through `/restate/live`",
+            "requestBody": { "required": true, "content": content(body) },
+            "responses": {
+                "204": { "description": "The value was accepted" },
+                "404": { "description": "The member is unknown, and must join again" },
+                "default": { "description": "The request was refused" },
+            },
+        })
     }
 
     fn post(&self, id: &str, parameter: Option<Value>) -> Value {
@@ -219,7 +256,7 @@ mod tests {
     fn described(handler: Handler, kind: Option<ReadKind>) -> Described {
         let handlers = vec![Handler { name: "h".into(), public: true, ..handler }];
         let object = Service { name: "O".into(), kind: ServiceKind::VirtualObject, handlers, ..Service::default() };
-        let document = service(&object, "http://127.0.0.1:8080", |_| kind);
+        let document = service(&object, "http://127.0.0.1:8080", |_| kind.clone());
         Described { call: document["paths"]["/restate/call/O/{key}/h"].clone(), document }
     }
 
@@ -265,6 +302,17 @@ mod tests {
             described(Handler { output_json_schema: Some(page), ..Handler::default() }, Some(ReadKind::Stream)).call;
         assert_eq!(parameter_names(&call["get"]), ["offset", "live", "key"]);
         assert_eq!(call["get"]["responses"]["200"]["content"][JSON]["schema"], entries);
+    }
+
+    #[test]
+    fn presence_is_a_read_with_a_path_for_its_value() {
+        let value = json!({ "title": "Cursor", "type": "object", "properties": { "x": { "type": "integer" } } });
+        let Described { document, call } = described(Handler::default(), Some(ReadKind::Presence { value }));
+        assert_eq!(parameter_names(&call["get"]), ["key"]);
+
+        let body = &document["paths"]["/restate/live/set#O/h"]["post"]["requestBody"]["content"][JSON]["schema"];
+        assert_eq!(body["properties"]["value"]["$ref"], "#/components/schemas/Cursor");
+        assert_eq!(document["components"]["schemas"]["Cursor"]["properties"]["x"]["type"], "integer");
     }
 
     #[test]

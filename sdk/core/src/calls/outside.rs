@@ -334,11 +334,11 @@ impl AwakeableClient {
     }
 }
 
-fn encoded(value: &impl Serialize) -> Result<Bytes, String> {
+pub(super) fn encoded(value: &impl Serialize) -> Result<Bytes, String> {
     wire::encode(value).map_err(|reason| format!("the value does not encode: {reason}"))
 }
 
-fn rejected<E>(message: String) -> CallError<E> {
+pub(super) fn rejected<E>(message: String) -> CallError<E> {
     CallError::Rejected { code: 400, message }
 }
 

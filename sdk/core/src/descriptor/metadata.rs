@@ -13,6 +13,10 @@ const ANONYMOUS_INDEXES_METADATA: &str = "abide.anonymous_indexes";
 const NAMES_METADATA: &str = "abide.names";
 const STREAM_METADATA: &str = "abide.stream";
 
+// These two are only published. A deployment cannot declare them, because it has no members.
+const OCCUPIED_METADATA: &str = "abide.occupied";
+const PRESENCE_METADATA: &str = "abide.presence";
+
 impl Options {
     /// Sets each option whose key `metadata` has. The keys stay, so the admin API shows them as they were written.
     #[doc(hidden)]
@@ -46,6 +50,8 @@ impl Options {
             (ANONYMOUS_INDEXES_METADATA, list(&self.anonymous_indexes)),
             (EAGER_STEPS_METADATA, self.eager_steps.map(|is_eager| is_eager.to_string())),
             (STREAM_METADATA, flag(self.stream)),
+            (PRESENCE_METADATA, flag(self.presence.is_some())),
+            (OCCUPIED_METADATA, self.presence.as_ref().and_then(|presence| presence.occupied.clone())),
             (NAMES_METADATA, list(&self.later_names)),
         ] {
             if let Some(value) = value {
@@ -58,7 +64,10 @@ impl Options {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::descriptor::Presence;
 
     fn metadata(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
         pairs.iter().map(|&(key, value)| (key.to_owned(), value.to_owned())).collect()
@@ -91,6 +100,18 @@ mod tests {
         let mut declared = Options { metadata: keys.clone(), ..Options::default() };
         declared.apply_metadata();
         assert_eq!(declared, Options { metadata: keys, ..options });
+    }
+
+    #[test]
+    fn presence_is_published_but_cannot_be_declared() {
+        let presence = Presence { occupied: Some("set_open".to_owned()), ..Presence::default() };
+        let options = Options { presence: Some(Arc::new(presence)), ..Options::default() };
+        let keys = metadata(&[("abide.presence", "true"), ("abide.occupied", "set_open")]);
+        assert_eq!(options.published_metadata(), keys);
+
+        let mut declared = Options { metadata: keys, ..Options::default() };
+        declared.apply_metadata();
+        assert_eq!(declared.presence, None);
     }
 
     #[test]
