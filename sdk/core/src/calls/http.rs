@@ -1,7 +1,9 @@
 //! The transport of programs that talk to a node over HTTP.
 
 mod batch;
+mod events;
 mod nodes;
+mod presence;
 mod query;
 mod watch;
 
@@ -31,7 +33,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use self::nodes::{KnownNodes, NodeChoice};
 use super::request::transaction_id;
 use crate::transport::{
-    Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, Start, Stop, Transport, TransportError,
+    Accepted, AcceptedStatus, BoxFuture, BoxStream, JoinedRoom, OutgoingRequest, Start, Stop, Transport, TransportError,
 };
 use crate::wire;
 
@@ -224,8 +226,7 @@ impl HttpTransport {
     }
 
     fn url(&self, request: &OutgoingRequest) -> String {
-        let key = request.key.as_ref().map(|key| format!("/{}", segment(key))).unwrap_or_default();
-        format!("{}/{}{key}/{}", self.base, segment(&request.service), segment(&request.handler))
+        format!("{}{}", self.base, path(request))
     }
 
     fn invoke(&self, request: &OutgoingRequest, suffix: &str) -> Result<Request<Full<Bytes>>, TransportError> {
@@ -330,6 +331,10 @@ impl Transport for HttpTransport {
         watch::watch(self.clone(), move || with_headers(Request::builder().uri(url.as_str()), &request))
     }
 
+    fn join(&self, request: OutgoingRequest, value: Bytes) -> BoxFuture<'_, Result<JoinedRoom, TransportError>> {
+        Box::pin(presence::join(self.clone(), request, value))
+    }
+
     fn query_index(&self, query: IndexQuery) -> BoxFuture<'_, Result<Bytes, TransportError>> {
         let request = Request::builder().uri(query::url(&self.base, &query)).body(Full::default()).map_err(rejected);
         Box::pin(async move { self.exchange(request, None).await?.into_body(None) })
@@ -361,6 +366,12 @@ fn uses_tls(base: &str) -> Result<bool, String> {
         return Err("it needs `http://`, a host, and no query".to_owned());
     }
     Ok(uri.scheme_str() == Some("https"))
+}
+
+/// Returns the percent-encoded path of the request's handler.
+fn path(request: &OutgoingRequest) -> String {
+    let key = request.key.as_ref().map(|key| format!("/{}", segment(key))).unwrap_or_default();
+    format!("/{}{key}/{}", segment(&request.service), segment(&request.handler))
 }
 
 fn send_suffix(start: Start) -> String {

@@ -5,21 +5,16 @@ use std::time::Duration;
 use abide_model::limits::WATCHED_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream;
-use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
-use hyper::header::{ACCEPT, CONTENT_TYPE};
 use hyper::http::request::Builder;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::{HttpTransport, IngressResponse, failure_of, rejected};
+use super::events::{self, RECONNECT_PAUSE};
+use super::{HttpTransport, failure_of};
 use crate::transport::{BoxStream, TransportError};
 
-const EVENT_STREAM: &str = "text/event-stream";
 /// Time for which a broken watch tries to reconnect.
 const RECONNECT_TIME: Duration = Duration::from_secs(30);
-const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
-/// Time without any bytes after which a connection counts as broken. A node sends a comment every 15 s.
-const SILENCE_MAX: Duration = Duration::from_secs(45);
 
 struct HttpWatch {
     transport: HttpTransport,
@@ -57,9 +52,9 @@ impl HttpWatch {
                 self.body = Some(self.connect().await?);
                 continue;
             };
-            match timeout(SILENCE_MAX, body.frame()).await {
-                Ok(Some(Ok(frame))) => self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default()),
-                _ => (self.body, self.buffer) = (Some(self.reconnect().await?), BytesMut::new()),
+            match events::receive(body).await {
+                Some(bytes) => self.buffer.extend_from_slice(&bytes),
+                None => (self.body, self.buffer) = (Some(self.reconnect().await?), BytesMut::new()),
             }
         }
     }
@@ -69,8 +64,7 @@ impl HttpWatch {
         loop {
             sleep(RECONNECT_PAUSE).await;
             match self.connect().await {
-                Err(TransportError::Overloaded { .. } | TransportError::OutcomeUnknown { .. })
-                    if Instant::now() < until => {}
+                Err(error) if events::is_transient(&error) && Instant::now() < until => {}
                 connected => return connected,
             }
         }
@@ -78,39 +72,18 @@ impl HttpWatch {
 
     /// Uses GET, which a node refuses for handlers that change anything.
     async fn connect(&mut self) -> Result<Incoming, TransportError> {
-        let builder = (self.request)().header(ACCEPT, EVENT_STREAM);
-        let response =
-            timeout(SILENCE_MAX, self.transport.begin(builder.body(Full::default()).map_err(rejected), None));
-        let silent = |_| TransportError::OutcomeUnknown { id: None, message: "the node does not respond".to_owned() };
-        let response = response.await.map_err(silent)??;
-        if response.headers().get(CONTENT_TYPE).is_some_and(|value| value == EVENT_STREAM) {
-            return Ok(response.into_body());
-        }
-        match IngressResponse::read(response, None).await?.into_body(None) {
-            // The node has answered a plain call.
-            Ok(_) | Err(TransportError::Failure(_)) => {
-                Err(TransportError::Unsupported { what: "a watch", instead: "mount `Ingress::live`" })
-            }
-            Err(refusal) => Err(refusal),
-        }
+        events::open(&self.transport, (self.request)(), Bytes::new(), "a watch").await
     }
 }
 
 /// Removes the first complete event that has data.
 fn take_event(buffer: &mut BytesMut) -> Option<Result<Bytes, TransportError>> {
-    loop {
-        let event = buffer.split_to(buffer.windows(2).position(|pair| pair == b"\n\n")? + 2);
-        let lines = || event[..].split(|byte| *byte == b'\n');
-        let data: Vec<_> = lines().filter_map(|line| line.strip_prefix(b"data: ")).collect();
-        if data.is_empty() {
-            continue;
-        }
-        let data = data.join(&b'\n');
-        return Some(match lines().any(|line| line == b"event: failure") {
-            true => Err(TransportError::Failure(failure_of(serde_json::from_slice(&data).unwrap_or_default()))),
-            false => Ok(data.into()),
-        });
+    let event = events::split_event(buffer)?;
+    if event.name == b"failure" {
+        let error = serde_json::from_slice(&event.data).unwrap_or_default();
+        return Some(Err(TransportError::Failure(failure_of(error))));
     }
+    Some(Ok(event.data.into()))
 }
 
 #[cfg(test)]
