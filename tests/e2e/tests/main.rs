@@ -41,6 +41,7 @@ mod control;
 mod credentials;
 mod deployments;
 mod desk;
+mod devices;
 mod drivers;
 mod durable_streams;
 mod erasure;

@@ -6,9 +6,6 @@ use abide::prelude::*;
 use crate::error::{FleetError, check_text, require};
 use crate::rollout::Rollout;
 
-pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
-/// Time without a heartbeat after which a device is offline. It outlasts a failover and a reconnect.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Commands that may wait for one device.
 pub(crate) const OUTBOX_MAX: u64 = 100;
 
@@ -22,9 +19,11 @@ pub(crate) enum Command {
 }
 
 // ANCHOR: device
-#[object(index(by_status(is_online, site, firmware, display), public))]
+#[object(index(by_status(is_connected, site, firmware, display), public), removed = ["is_online"])]
 pub(crate) struct Device {
-    is_online: bool,
+    is_connected: bool,
+    /// How often the device has come or gone. A high count reveals a bad link.
+    status_changes: u64,
     site: String,
     firmware: String,
     display: String,
@@ -81,20 +80,20 @@ impl Device {
     }
     // ANCHOR_END: outbox
 
-    // ANCHOR: heartbeat
-    #[handler(private)]
-    fn heartbeat(&mut self, cx: &mut Turn) -> Result<(), FleetError> {
-        self.check_registered()?;
-        self.is_online = true;
-        cx.object::<Device>(cx.key()).go_offline().set_timer("silence", SILENCE_MAX);
-        Ok(())
+    // ANCHOR: presence
+    /// Admits a socket of this device as a member.
+    #[handler(private, presence = (), occupied = set_connected)]
+    fn connections(&self, _cx: &Read) -> Result<(), FleetError> {
+        self.check_registered()
     }
 
+    /// Runs when the first socket has come, and when the last has gone.
     #[handler(private)]
-    fn go_offline(&mut self, _cx: &mut Turn) {
-        self.is_online = false;
+    fn set_connected(&mut self, _cx: &mut Turn, is_connected: bool) {
+        self.is_connected = is_connected;
+        self.status_changes += 1;
     }
-    // ANCHOR_END: heartbeat
+    // ANCHOR_END: presence
 }
 
 impl Device {

@@ -15,12 +15,15 @@ use tokio::time::{Instant, sleep, timeout};
 pub(crate) use self::audit::Audit;
 pub(crate) use self::firmware::Firmware;
 pub(crate) use self::nodes::Nodes;
-use crate::device::{Command, Device, SILENCE_MAX};
+use crate::device::{Command, Device};
 use crate::site::Site;
 
 const USAGE: &str = "usage: devices simulate [--count DEVICES] [--seconds SECONDS] URL...";
 const DEMO_SITES: [(&str, &str); 2] = [("berlin", "Europe/Berlin"), ("tokyo", "Asia/Tokyo")];
 const DEMO_DEVICES_PER_SITE: usize = 4;
+/// Times for which the demo's last device is connected and away, in turn.
+const FLAKY_UPTIME: Duration = Duration::from_secs(10);
+const FLAKY_DOWNTIME: Duration = Duration::from_secs(60);
 /// Mean time between two commands for one device.
 const COMMAND_INTERVAL: Duration = Duration::from_secs(5);
 /// Time after which the check gives up on a request, or on a device's last command.
@@ -139,8 +142,8 @@ async fn demo(url: String) -> Result<(), BoxError> {
     let steady = futures_util::future::join_all(devices.iter().map(|device| device.run(&nodes)));
     let come_and_go = async {
         loop {
-            let _elapsed = timeout(SILENCE_MAX / 3, flaky.run(&nodes)).await;
-            sleep(SILENCE_MAX * 2).await;
+            let _elapsed = timeout(FLAKY_UPTIME, flaky.run(&nodes)).await;
+            sleep(FLAKY_DOWNTIME).await;
         }
     };
     tokio::select! {

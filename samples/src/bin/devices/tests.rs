@@ -1,6 +1,7 @@
 //! Tests of the handlers with a fake pager, in virtual time.
 
 mod sockets;
+mod upgrade;
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -9,7 +10,7 @@ use abide::prelude::*;
 use abide::testing::World;
 use futures_util::future::BoxFuture;
 
-use crate::device::{Command, Device, OUTBOX_MAX, SILENCE_MAX};
+use crate::device::{Command, Device, OUTBOX_MAX};
 use crate::error::FleetError;
 use crate::pager::{LogPager, Pager};
 use crate::rollout::{Phase, Plan, Rollout, WAVE_TIME};
@@ -17,7 +18,7 @@ use crate::server;
 use crate::simulator::Audit;
 use crate::site::Site;
 
-const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);
 
 #[derive(Default)]
@@ -86,16 +87,33 @@ async fn command_for_an_unknown_or_full_device_is_refused(world: World) {
 }
 
 #[abide::test(world = server(Arc::new(LogPager)).into_world())]
-async fn device_is_offline_only_after_its_last_heartbeat(world: World) {
+async fn device_is_offline_only_after_its_last_connection(world: World) {
     let client = world.client();
     register(&client, "berlin", &["a"]).await;
-    for _ in 0..2 {
-        client.object::<Device>("a").heartbeat().await.unwrap();
-        world.advance(SILENCE_MAX - SECOND).await;
-        assert!(offline(&client).await.is_empty());
-    }
-    world.advance(2 * SECOND).await;
+    let device = client.object::<Device>("a");
+    let stale = device.connections().join(()).await.unwrap();
+    let current = device.connections().join(()).await.unwrap();
+
+    drop(stale);
+    world.advance(MINUTE).await;
+    assert!(offline(&client).await.is_empty());
+
+    drop(current);
+    world.advance(MINUTE).await;
     assert_eq!(offline(&client).await, ["a"]);
+}
+
+#[abide::test(world = server(Arc::new(LogPager)).into_world())]
+async fn idle_device_stays_online_without_a_commit(world: World) {
+    let client = world.client();
+    register(&client, "berlin", &["a"]).await;
+    let _room = client.object::<Device>("a").connections().join(()).await.unwrap();
+    world.advance(MINUTE).await;
+
+    let commits = world.commits();
+    world.advance(10 * MINUTE).await;
+    assert_eq!(world.commits(), commits);
+    assert!(offline(&client).await.is_empty());
 }
 
 #[abide::test(world = server(Arc::new(LogPager)).into_world())]

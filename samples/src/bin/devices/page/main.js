@@ -66,7 +66,7 @@ function row({ key, values: [isOnline, site, firmware, display] }) {
 }
 
 async function showDevices() {
-  // The index begins with `is_online`, so offline devices come first.
+  // The index begins with `is_connected`, so offline devices come first.
   const page = await decode(await fetch(`/restate/index/Device/by_status?limit=${ROWS_MAX}`));
   devices = page.hits;
   devices.sort((a, b) => a.key.localeCompare(b.key, "en", { numeric: true }));

@@ -6,14 +6,14 @@ use std::convert::Infallible;
 use abide::prelude::*;
 use axum::BoxError;
 use futures_util::{SinkExt as _, StreamExt as _};
-use tokio::time::{Instant, interval_at, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_tungstenite::connect_async_with_config;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 
 use super::{Nodes, jittered};
-use crate::device::{Command, HEARTBEAT_INTERVAL, SILENCE_MAX};
-use crate::socket::MESSAGE_BYTES_MAX;
+use crate::device::Command;
+use crate::socket::{MESSAGE_BYTES_MAX, SILENCE_MAX};
 
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// Commands that a device remembers for the audit. The check sends this many in about six days.
@@ -51,25 +51,14 @@ impl Firmware {
         let connect = connect_async_with_config(format!("{url}/sockets/{}", self.id), Some(config), true);
         let (mut socket, _response) = timeout(SILENCE_MAX, connect).await??;
         self.connections.set(self.connections.get() + 1);
-        let mut heard_at = Instant::now();
-        let mut heartbeats = interval_at(heard_at + jittered(HEARTBEAT_INTERVAL), HEARTBEAT_INTERVAL);
+
         loop {
-            tokio::select! {
-                message = socket.next() => {
-                    heard_at = Instant::now();
-                    if let Message::Text(json) = message.ok_or("the node has closed the socket")?? {
-                        let (number, command): (u64, Command) = serde_json::from_str(json.as_str())?;
-                        self.receive(number, command);
-                        socket.send(Message::text(number.to_string())).await?;
-                    }
-                }
-                _ = heartbeats.tick() => {
-                    // A healthy node answers each ping.
-                    if heard_at.elapsed() > SILENCE_MAX {
-                        return Err("the node is silent".into());
-                    }
-                    socket.send(Message::Ping(Vec::new().into())).await?;
-                }
+            // A healthy node sends pings, and the library answers them.
+            let message = timeout(SILENCE_MAX, socket.next()).await.map_err(|_| "the node is silent")?;
+            if let Message::Text(json) = message.ok_or("the node has closed the socket")?? {
+                let (number, command): (u64, Command) = serde_json::from_str(json.as_str())?;
+                self.receive(number, command);
+                socket.send(Message::text(number.to_string())).await?;
             }
         }
     }

@@ -9,6 +9,7 @@ use abide::prelude::*;
 use abide::{Config, Running};
 use futures_util::StreamExt as _;
 use tokio::time::{sleep, timeout};
+use tokio_tungstenite::tungstenite;
 
 use super::{oldest_number, outbox, register, show};
 use crate::device::Device;
@@ -55,6 +56,15 @@ fn copy_folder(from: &Path, to: &Path) {
             fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
         }
     }
+}
+
+#[tokio::test]
+async fn unregistered_device_is_refused_before_the_upgrade() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let refusal = tokio_tungstenite::connect_async(format!("ws://{}/sockets/a", node.ingress())).await.unwrap_err();
+    assert!(matches!(&refusal, tungstenite::Error::Http(response) if response.status() == 404), "{refusal}");
+    node.stop().await;
 }
 
 #[tokio::test]
