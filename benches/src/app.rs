@@ -151,7 +151,33 @@ impl Beacon {
     }
 }
 
+/// An object with members. A member's value is its number, and the time in µs at which that value was due.
+#[object]
+pub struct Board {
+    is_created: bool,
+    is_open: bool,
+}
+
+#[handlers]
+impl Board {
+    /// Stores the object, because `occupied` does not run for a key without state.
+    fn create(&mut self, _cx: &mut Turn) {
+        self.is_created = true;
+    }
+
+    #[handler(presence = (u32, u64), occupied = set_open)]
+    fn viewers(&self, _cx: &Read) -> bool {
+        self.is_created
+    }
+
+    #[handler(private)]
+    fn set_open(&mut self, _cx: &mut Turn, is_open: bool) {
+        self.is_open = is_open;
+    }
+}
+
 #[must_use]
 pub fn bind(builder: ServerBuilder) -> ServerBuilder {
-    builder.bind::<Counter>().bind::<Steps>().bind::<Gate>().bind::<Ledger>().bind::<PlainLedger>().bind::<Beacon>()
+    let builder = builder.bind::<Counter>().bind::<Steps>().bind::<Gate>().bind::<Ledger>().bind::<PlainLedger>();
+    builder.bind::<Beacon>().bind::<Board>()
 }

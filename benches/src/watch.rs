@@ -1,5 +1,6 @@
-//! Measures watches on three nodes: the latency of events, and the memory of a watcher.
+//! Measures watches on three nodes: the latency of events, and the memory of a watcher. `members` measures presence.
 
+mod members;
 pub(crate) mod watcher;
 
 use std::cell::RefCell;
@@ -42,6 +43,15 @@ struct Args {
     /// Events per second, over all watchers.
     #[arg(long, default_value_t = 5_000, value_parser = value_parser!(u32).range(1..))]
     events: u32,
+    /// Measures presence with this many members, instead of watchers. `ulimit -n` must be more than twice as high.
+    #[arg(long, conflicts_with_all = ["watchers", "objects", "events"], value_parser = value_parser!(u32).range(1..))]
+    members: Option<u32>,
+    /// Objects over which the members are spread.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
+    rooms: u32,
+    /// Values that each member sets per second. With 0, the members only renew their leases.
+    #[arg(long, default_value_t = 20, value_parser = value_parser!(u64).range(..=30))]
+    values: u64,
     /// Seconds of writes that are measured.
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u64).range(1..))]
     seconds: u64,
@@ -61,7 +71,10 @@ pub fn main() -> anyhow::Result<()> {
     settings.extend_from_slice(&args.node);
     let nodes = Nodes::start(&std::env::current_exe().context("finding this program")?, NODES, PARTITIONS, &settings)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    LocalSet::new().block_on(&runtime, run(&args, &nodes))
+    match args.members {
+        Some(count) => LocalSet::new().block_on(&runtime, members::run(&args, count, &nodes)),
+        None => LocalSet::new().block_on(&runtime, run(&args, &nodes)),
+    }
 }
 
 async fn run(args: &Args, nodes: &Nodes) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
 //! A minimal HTTP/1.1 client that keeps the generator's overhead low.
 //!
-//! It sends one request at a time on a persistent connection and requires `content-length` in responses.
+//! It sends one request at a time on a persistent connection and requires `content-length` in responses with a body.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -104,11 +104,12 @@ impl Head {
         let text = std::str::from_utf8(&bytes[..end]).context("the head of an answer is not text")?;
         let mut lines = text.split("\r\n");
         let status = lines.next().and_then(|line| line.strip_prefix("HTTP/1.1 ")).and_then(|line| line.get(..3));
-        let status = status.and_then(|status| status.parse().ok()).context("the status line is not HTTP/1.1")?;
+        let status: u16 = status.and_then(|status| status.parse().ok()).context("the status line is not HTTP/1.1")?;
         let lengths = lines.filter_map(|line| line.split_once(':'));
         let content = lengths
             .filter(|(name, _)| name.eq_ignore_ascii_case("content-length"))
             .find_map(|(_, value)| value.trim().parse().ok())
+            .or((status == 204).then_some(0))
             .context("an answer without a content-length")?;
         Ok(Some(Self { status, end: end + 4, content }))
     }
@@ -123,6 +124,7 @@ mod tests {
         let answer = b"HTTP/1.1 200 OK\r\nContent-Type: a\r\nContent-Length: 2\r\n\r\n42";
         assert_eq!(Head::parse(answer).unwrap(), Some(Head { status: 200, end: 55, content: 2 }));
         assert_eq!(Head::parse(&answer[..40]).unwrap(), None);
+        assert_eq!(Head::parse(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap().unwrap().content, 0);
         assert!(Head::parse(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n").is_err());
         assert!(Head::parse(b"SSH-2.0\r\n\r\n").is_err());
     }

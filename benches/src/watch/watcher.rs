@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use crate::app::now_us;
 
 const BUFFER_BYTES: usize = 512;
+const DATA_PREFIX: &str = "data: ";
 
 /// The latencies of all watchers in µs.
 pub(crate) struct EventTally {
@@ -36,13 +37,19 @@ pub(crate) struct Watcher {
 impl Watcher {
     /// Returns once the first value has arrived.
     pub(crate) async fn open(ingress: SocketAddr, path: &str) -> anyhow::Result<Self> {
-        let mut stream = TcpStream::connect(ingress).await.context("connecting (is `ulimit -n` high enough?)")?;
         let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\naccept: text/event-stream\r\n\r\n");
+        let mut watcher = Self::send(ingress, &request, BUFFER_BYTES).await?;
+        watcher.next_value().await?;
+        Ok(watcher)
+    }
+
+    /// Sends the text of any request for events, and checks the status of the response.
+    pub(super) async fn send(ingress: SocketAddr, request: &str, buffer_bytes: usize) -> anyhow::Result<Self> {
+        let mut stream = TcpStream::connect(ingress).await.context("connecting (is `ulimit -n` high enough?)")?;
         stream.write_all(request.as_bytes()).await?;
-        let mut watcher = Self { stream: BufReader::with_capacity(BUFFER_BYTES, stream), line: String::new() };
+        let mut watcher = Self { stream: BufReader::with_capacity(buffer_bytes, stream), line: String::new() };
         let status = watcher.next_line().await?;
         ensure!(status.starts_with("HTTP/1.1 200"), "the ingress returned {status}");
-        watcher.next_value().await?;
         Ok(watcher)
     }
 
@@ -59,15 +66,17 @@ impl Watcher {
         }
     }
 
-    /// Skips headers and the sizes of chunks. The ingress never splits an event across chunks.
     async fn next_value(&mut self) -> anyhow::Result<(u64, u64)> {
-        loop {
-            let line = self.next_line().await?;
-            ensure!(line != "0", "the ingress ended a watch");
-            if let Some(data) = line.strip_prefix("data: ") {
-                return parse_times(data).with_context(|| format!("an unexpected event: {data}"));
-            }
+        let data = self.next_data().await?;
+        parse_times(data).with_context(|| format!("an unexpected event: {data}"))
+    }
+
+    /// Skips headers and the sizes of chunks. The ingress never splits an event across chunks.
+    pub(super) async fn next_data(&mut self) -> anyhow::Result<&str> {
+        while !self.next_line().await?.starts_with(DATA_PREFIX) {
+            ensure!(self.line.trim_end() != "0", "the ingress ended a watch");
         }
+        Ok(self.line[DATA_PREFIX.len()..].trim_end())
     }
 
     async fn next_line(&mut self) -> anyhow::Result<&str> {
