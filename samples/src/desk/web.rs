@@ -28,6 +28,7 @@ const SCRIPTS: &[(&str, &str)] = &[
     ("/abide/http.js", include_str!("../../../sdk/typescript/src/http.js")),
     ("/abide/json.js", include_str!("../../../sdk/typescript/src/json.js")),
     ("/abide/live.js", include_str!("../../../sdk/typescript/src/live.js")),
+    ("/abide/presence.js", include_str!("../../../sdk/typescript/src/presence.js")),
     ("/abide/query.js", include_str!("../../../sdk/typescript/src/query.js")),
     ("/abide/slots.js", include_str!("../../../sdk/typescript/src/slots.js")),
     ("/abide/url.js", include_str!("../../../sdk/typescript/src/url.js")),

@@ -4,6 +4,7 @@ import * as feeds from "./feeds.js";
 import { Transport } from "./http.js";
 import { parse, randomId, stringify } from "./json.js";
 import { LiveConnection } from "./live.js";
+import { Room } from "./presence.js";
 import { Index } from "./query.js";
 import { encodePath, encodeQuery } from "./url.js";
 
@@ -127,7 +128,7 @@ export class Client {
     return /** @type {Result} */ (await this.#parts.transport.request({ ...options, ...ATTACH, path }));
   }
 
-  /** Aborts all calls, and ends all watches and streams. Invocations that a node has accepted keep running. */
+  /** Aborts all calls, ends all watches and streams, and leaves all rooms. Accepted invocations keep running. */
   close() {
     this.#parts.transport.close();
   }
@@ -245,6 +246,15 @@ class Target {
     const request = () => ({ stream: this.#path(handler), resume: options.offset });
     const batches = feeds.stream(this.#parts, request, options.signal);
     return options.offset === "now" ? feeds.startAtOnce(this.#parts, batches) : batches;
+  }
+
+  /**
+   * @param {string} handler
+   * @param {unknown} value
+   * @param {types.WatchOptions & { argument?: unknown }} [options]
+   */
+  join(handler, value, { argument, signal } = {}) {
+    return new Room(this.#parts, { join: this.#path(handler), argument: copy(argument), value }, signal);
   }
 
   /** @param {string} handler */

@@ -28,6 +28,11 @@ export { AbideError, InvocationError, OutcomeUnknownError, RefusedError } from "
  */
 
 /**
+ * @template Info, Value
+ * @typedef {import("./types.js").Member<Info, Value>} Member
+ */
+
+/**
  * @template Values
  * @typedef {import("./types.js").Page<Values>} Page
  */
@@ -40,6 +45,11 @@ export { AbideError, InvocationError, OutcomeUnknownError, RefusedError } from "
 /**
  * @template Values
  * @typedef {import("./types.js").Query<Values>} Query
+ */
+
+/**
+ * @template Info, Value
+ * @typedef {import("./types.js").Room<Info, Value>} Room
  */
 
 /**

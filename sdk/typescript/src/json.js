@@ -9,6 +9,14 @@ export function randomId() {
 }
 
 /**
+ * Returns the size of a text in UTF-8.
+ * @param {string | undefined} text
+ */
+export function countBytes(text) {
+  return new TextEncoder().encode(text).length;
+}
+
+/**
  * Parses JSON. An integer that a `number` cannot hold becomes a `bigint`.
  * @param {string} text
  * @returns {unknown}

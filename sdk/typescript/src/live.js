@@ -1,9 +1,9 @@
-// Carries all watches and streams of a client on one response. A change of the set reopens it.
+// Carries all watches, streams and rooms of a client on one response. A change of the set reopens it.
 
 import { AbideError, endsSubscriptions, errorOf, invalid, isTransient } from "./errors.js";
 import { readEvents } from "./events.js";
 import { RESPONSE_TIMEOUT_MS, TYPED_QUERIES, backoff, connectionLost } from "./http.js";
-import { parse, stringify } from "./json.js";
+import { countBytes, parse, stringify } from "./json.js";
 
 /** @import { Transport } from "./http.js" */
 /** @import { ClientOptions, ConnectionState, LiveEvent, Subscription } from "./types.js" */
@@ -61,14 +61,17 @@ export class LiveConnection {
    * @throws {AbideError} if the ingress would refuse the whole connection because of it.
    */
   add(subscription) {
-    const bytes = new TextEncoder().encode(stringify(subscription.request)).length + SUBSCRIPTION_OVERHEAD_BYTES;
+    const { request, growthBytes = 0 } = subscription;
+    const bytes = countBytes(stringify(request)) + growthBytes + SUBSCRIPTION_OVERHEAD_BYTES;
     const total = [...this.#subscriptions.values()].reduce((sum, other) => sum + other.bytes, bytes);
     if (this.#subscriptions.size >= SUBSCRIPTIONS_MAX || total > BODY_BYTES_MAX) {
-      throw invalid(`a client has at most ${SUBSCRIPTIONS_MAX} watches and streams, of ${BODY_BYTES_MAX} bytes in all`);
+      throw invalid(
+        `a client has at most ${SUBSCRIPTIONS_MAX} watches, streams and rooms, of ${BODY_BYTES_MAX} bytes in all`,
+      );
     }
     this.#subscriptions.set(subscription, { bytes, failures: 0 });
     if (this.#state === "idle") this.#report("connecting");
-    this.#reopenIn(ADD_DELAY_MS);
+    this.reopenIn(ADD_DELAY_MS);
   }
 
   /**
@@ -82,7 +85,7 @@ export class LiveConnection {
     for (const [id, other] of served ?? []) {
       if (other !== subscription) continue;
       served?.delete(id);
-      this.#reopenIn(REMOVE_DELAY_MS);
+      this.reopenIn(REMOVE_DELAY_MS);
     }
   }
 
@@ -112,8 +115,11 @@ export class LiveConnection {
     queueMicrotask(() => this.#onConnection?.(state, cause));
   }
 
-  /** @param {number} ms */
-  #reopenIn(ms) {
+  /**
+   * Replaces the connection after `ms`, unless that is planned for an earlier time.
+   * @param {number} ms
+   */
+  reopenIn(ms) {
     const now = performance.now();
     const at = Math.max(now + ms, this.#notBefore);
     if (at >= this.#reopenAt) return;
@@ -123,7 +129,7 @@ export class LiveConnection {
       this.#reopenAt = Infinity;
       const current = this.#connection;
       const isNew = current && performance.now() < (current.openedAt ?? Infinity) + OPEN_MIN_MS;
-      if (isNew) this.#reopenIn(OPEN_MIN_MS / 2);
+      if (isNew) this.reopenIn(OPEN_MIN_MS / 2);
       else void this.#run();
     }, at - now);
   }
@@ -167,7 +173,7 @@ export class LiveConnection {
     this.#disconnect();
     this.#notBefore = now + backoff(this.#failures, error);
     this.#report("reconnecting", error);
-    this.#reopenIn(0);
+    this.reopenIn(0);
   }
 
   /** @param {Connection} connection */
@@ -180,8 +186,13 @@ export class LiveConnection {
       clearTimeout(watchdog);
       watchdog = setTimeout(() => controller.abort(new Error("the node does not respond")), silenceMaxMs);
     };
+    const onBytes = () => {
+      restartWatchdog();
+      for (const subscription of subscriptions.values()) subscription.onTraffic?.();
+    };
     restartWatchdog();
     try {
+      for (const subscription of subscriptions.values()) subscription.onOpen?.();
       const body = stringify({ subscriptions: [...subscriptions].map(([id, { request }]) => ({ id, ...request })) });
       const response = await this.#transport.open(
         node,
@@ -189,7 +200,7 @@ export class LiveConnection {
         controller.signal,
       );
       try {
-        for await (const { name, data } of readEvents(response.body ?? new Blob().stream(), restartWatchdog)) {
+        for await (const { name, data } of readEvents(response.body ?? new Blob().stream(), onBytes)) {
           if (this.#connection !== connection) return;
           const event = /** @type {LiveEvent} */ (parse(data));
           if (name === "heartbeat") {
@@ -233,10 +244,10 @@ export class LiveConnection {
       if (!isTransient(error)) return this.#end(subscription, error);
       if (error.status !== 429) this.#transport.avoid(node);
       this.#report("reconnecting", error);
-      this.#reopenIn(backoff(++progress.failures, error));
+      this.reopenIn(backoff(++progress.failures, error));
     } else {
       progress.failures = 0;
-      if (name !== "value" && name !== "failure" && name !== "entries") return;
+      if (name !== "value" && name !== "failure" && name !== "entries" && name !== "members") return;
       subscription.request.resume = event.resume;
       subscription.onEvent(name, event, length);
     }

@@ -5,6 +5,7 @@ import { useEffect, useInsertionEffect, useMemo, useRef, useState } from "react"
 import { Client } from "./client.js";
 import { RefusedError } from "./errors.js";
 import { stringify } from "./json.js";
+import { fitsInValue } from "./presence.js";
 
 /** @import * as types from "./types.js" */
 
@@ -85,6 +86,41 @@ export function useStream(target, handler, { discard } = {}) {
     yield { value: kept, error: undefined };
     if (!signal.aborted) await new Promise((resolve) => signal.addEventListener("abort", resolve));
   });
+}
+
+/**
+ * Keeps a member in a room while the component is mounted. The state's value is the list of all members.
+ *
+ * The others see the `value` of the latest render. Another target or argument joins as a new member.
+ * @template {types.HandlerTypes} Handlers
+ * @template {types.NameOf<Handlers, "presence">} Name
+ * @param {types.Target<Handlers>} target
+ * @param {Name} handler
+ * @param {Handlers[Name]["value"]} value
+ * @param {types.WithArgument<Handlers[Name]["argument"], never>} rest
+ * @returns {types.PresenceState<Handlers[Name]["result"], Handlers[Name]["value"]>}
+ */
+export function usePresence(target, handler, value, ...rest) {
+  const [argument] = rest;
+  const untyped = /** @type {types.Target<types.UntypedHandlers>} */ (/** @type {unknown} */ (target));
+  const room = useRef(/** @type {types.Room<unknown, unknown> | undefined} */ (undefined));
+  const latest = useRef(value);
+  const json = stringify(value);
+  const fits = fitsInValue(json);
+
+  // React runs all cleanups first, so the value for a new room never reaches the old one.
+  useEffect(() => {
+    latest.current = value;
+    if (fits) room.current?.set(value);
+  }, [json]);
+
+  // A value that is too large becomes the error of a new join, and the next one that fits joins again.
+  const state = useUpdates(target, { handler, argument, fits }, async function* (signal) {
+    const joined = untyped.join(handler, latest.current, { argument, signal });
+    room.current = joined;
+    for await (const members of joined) yield { value: members, error: undefined, id: joined.id };
+  });
+  return /** @type {never} */ (state);
 }
 
 /**

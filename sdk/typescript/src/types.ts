@@ -9,15 +9,15 @@ export interface ClientOptions {
   url?: string | readonly string[] | undefined;
   /** A token, or a function that returns one. The function runs before the first request, and again after a 401. */
   token?: string | (() => string | undefined | Promise<string | undefined>) | undefined;
-  /** The most attempts of one call, by default 12. Watches and streams reconnect without a limit. */
+  /** The most attempts of one call, by default 12. Watches, streams and rooms reconnect without a limit. */
   attempts?: number | undefined;
-  /** Receives each change of the connection of watches and streams, and the cause of `reconnecting`. */
+  /** Receives each change of the connection of watches, streams and rooms, and the cause of `reconnecting`. */
   onConnection?: ((state: ConnectionState, cause?: unknown) => void) | undefined;
   /** Replaces the global `fetch`, for example to add a header to all requests. */
   fetch?: ((url: string, init: RequestInit) => Promise<Response>) | undefined;
 }
 
-/** Results may be outdated while the state is `reconnecting`. It is `idle` without watches and streams. */
+/** Results may be outdated while the state is `reconnecting`. It is `idle` without watches, streams and rooms. */
 export type ConnectionState = "idle" | "connecting" | "live" | "reconnecting";
 
 export interface RequestOptions {
@@ -50,6 +50,10 @@ export interface StreamOptions extends WatchOptions {
    */
   offset?: string | undefined;
 }
+
+/** `argument` is that of the presence handler. An aborted `signal` leaves the room. */
+export type JoinOptions<Argument> = WatchOptions &
+  (undefined extends Argument ? { argument?: Argument } : { argument: Argument });
 
 declare const RESULT: unique symbol;
 
@@ -103,9 +107,46 @@ export interface Batch<Entry> {
   upToDate: boolean;
 }
 
+/** A client in a room. One user has a member for each tab, and briefly two after a reload. */
+export interface Member<Info, Value> {
+  readonly id: string;
+  /** The result of the presence handler for this member. */
+  readonly info: Info;
+  /** The newest value of the member's client. No node checks its type. */
+  readonly value: Unchecked<Value>;
+}
+
+/** Any JSON. The names of an object's fields remain, so that `value?.x` compiles and needs a check of its type. */
+export type Unchecked<Value> = [Value] extends [Record<string, unknown>]
+  ? { readonly [Field in keyof Value]?: unknown } | null
+  : unknown;
+
+/**
+ * A membership. It lasts until `leave`, the end of a loop over it, an aborted `signal` or `client.close()`.
+ *
+ * It yields all members, and again after each change. A slow reader skips to the newest list. A final refusal, such as
+ * 403, is thrown.
+ */
+export interface Room<Info, Value> extends AsyncIterableIterator<Member<Info, Value>[], void, void> {
+  /** The id of the own member, from the first list on. */
+  readonly id: string | undefined;
+
+  /**
+   * Replaces the own value, and returns at once. The others may skip values, but they get the newest one.
+   * @throws {RefusedError} for more than 1 KiB of JSON.
+   */
+  set(value: Value): void;
+
+  /** Ends the membership and the loop. The others see the member leave a few seconds later. */
+  leave(): void;
+}
+
 /** The state of a React hook. `error` is that of the handler, or the refusal that ended the watch. */
 export type WatchState<Value> =
   { isLoading: true; value: undefined; error: undefined } | ({ isLoading: false } & Update<Value>);
+
+/** The state of `usePresence`. `id` is that of the own member. */
+export type PresenceState<Info, Value> = WatchState<Member<Info, Value>[]> & { id?: string };
 
 /** A service, or one object or workflow. */
 export interface Target<H extends HandlerTypes> {
@@ -149,6 +190,13 @@ export interface Target<H extends HandlerTypes> {
     handler: Name,
     options?: StreamOptions,
   ): AsyncGenerator<Batch<H[Name]["entry"]>, void, void>;
+
+  /** Joins the room of a presence handler at once, with a first value. The member stays without a reader. */
+  join<Name extends NameOf<H, "presence">>(
+    handler: Name,
+    value: H[Name]["value"],
+    ...rest: WithJoinOptions<H[Name]["argument"]>
+  ): Room<H[Name]["result"], H[Name]["value"]>;
 }
 
 export interface Workflow<H extends HandlerTypes> extends Target<H> {
@@ -227,9 +275,12 @@ export interface Count {
 
 // The following types derive handlers and indexes from the output of openapi-typescript.
 
-type HandlerKind = "run" | "read" | "stream" | "other";
+type HandlerKind = "run" | "read" | "stream" | "presence" | "other";
 
-export type HandlerTypes = Record<string, { kind: HandlerKind; argument: unknown; result: unknown; entry: unknown }>;
+export type HandlerTypes = Record<
+  string,
+  { kind: HandlerKind; argument: unknown; result: unknown; entry: unknown; value: unknown }
+>;
 
 /** Allows every name and argument. */
 export type UntypedHandlers = HandlerTypes;
@@ -243,6 +294,10 @@ export type NameOf<H extends HandlerTypes, Kind extends HandlerKind> = string &
 export type WithArgument<Argument, Options> = undefined extends Argument
   ? [argument?: Argument, options?: Options]
   : [argument: Argument, options?: Options];
+
+export type WithJoinOptions<Argument> = undefined extends Argument
+  ? [options?: JoinOptions<Argument>]
+  : [options: JoinOptions<Argument>];
 
 type Json<T> = { content: { "application/json": T } };
 
@@ -259,18 +314,27 @@ type KindOf<Item> = Item extends { get: { parameters: { query?: infer Query } } 
     ? "run"
     : "other";
 
-interface HandlerOf<Item> {
-  kind: KindOf<Item>;
+/** Only a presence handler has a path that describes its values. Any other has `undefined`. */
+type SetItem<Paths, Prefix, Name> = Prefix extends `${infer Service}/{key}`
+  ? Paths extends Record<`/restate/live/set#${Service}/${Name & string}`, infer Item>
+    ? Item
+    : undefined
+  : undefined;
+
+interface HandlerOf<Item, Setter> {
+  kind: KindOf<Item> | (Setter extends undefined ? never : "presence");
   argument: Item extends { post: infer Post extends { requestBody?: unknown } } ? BodyOf<Post["requestBody"]> : never;
   result: Item extends { post: { responses: { 200: infer Response } } } ? BodyOf<Response> : never;
   entry: Item extends { get: { responses: { 200: Json<readonly (infer Entry)[]> } } } ? Entry : never;
+  value: Setter extends { post: { requestBody: Json<{ value: infer Value }> } } ? Value : never;
 }
 
 export type Handlers<Paths, Prefix extends string> = string extends keyof Paths
   ? UntypedHandlers
   : {
       [Path in keyof Paths as Path extends `/restate/call/${Prefix}/${infer Name}` ? Name : never]: HandlerOf<
-        Paths[Path]
+        Paths[Path],
+        SetItem<Paths, Prefix, Path extends `/restate/call/${Prefix}/${infer Name}` ? Name : never>
       >;
     };
 
@@ -364,6 +428,7 @@ export interface ErrorFields {
 export interface SubscriptionRequest {
   watch?: string;
   stream?: string;
+  join?: string;
   argument?: unknown;
   resume?: string | undefined;
 }
@@ -371,7 +436,13 @@ export interface SubscriptionRequest {
 export interface Subscription {
   /** Its `resume` follows the delivered events. */
   request: SubscriptionRequest;
-  onEvent(name: "value" | "failure" | "entries", event: LiveEvent, length: number): void;
+  /** The most bytes by which its owner enlarges `request` later. */
+  growthBytes?: number;
+  /** Runs just before a new connection encodes `request`. */
+  onOpen?(): void;
+  /** Runs whenever its connection receives bytes. */
+  onTraffic?(): void;
+  onEvent(name: "value" | "failure" | "entries" | "members", event: LiveEvent, length: number): void;
   onEnd(error: AbideError | undefined): void;
 }
 
@@ -383,6 +454,10 @@ export interface LiveEvent {
   value: unknown;
   entries: unknown[];
   upToDate: boolean;
+  me: string;
+  isWhole: boolean;
+  changed: Member<unknown, unknown>[];
+  left: string[];
   error: ErrorBody;
   status: number;
   retryAfter?: number;

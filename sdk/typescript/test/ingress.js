@@ -27,7 +27,12 @@ export class Exchange {
     this.#response = response;
   }
 
-  /** @returns {{ id: string, watch?: string, stream?: string, argument?: unknown, resume?: string }[]} */
+  /**
+   * @returns {{
+   *   id: string, watch?: string, stream?: string, argument?: unknown, resume?: string,
+   *   join?: string, secret?: string, sequence?: number, value?: unknown,
+   * }[]}
+   */
   get subscriptions() {
     return JSON.parse(this.body).subscriptions;
   }
@@ -73,6 +78,16 @@ export class Exchange {
     this.#response.write(`event: ${name}\ndata: ${JSON.stringify(data)}\n\n`);
   }
 
+  /**
+   * Sends the whole list to the first subscription, which joins a room.
+   * @param {object[]} others
+   */
+  admit(others = []) {
+    const [{ id, value }] = this.subscriptions;
+    this.emit("members", { id, me: "me", isWhole: true, changed: [member("me", value), ...others], left: [] });
+    return this;
+  }
+
   end() {
     this.#response.end();
   }
@@ -81,6 +96,14 @@ export class Exchange {
 /** @param {number} status */
 export function refusal(status) {
   return { code: status, message: "refused", source: "ingress", abide_code: `AB0${status}` };
+}
+
+/**
+ * @param {string} id
+ * @param {unknown} value
+ */
+export function member(id, value) {
+  return { id, info: id.toUpperCase(), value };
 }
 
 /** @param {number} code */

@@ -11,7 +11,7 @@ import { StrictMode, createElement } from "react";
 import { flushSync } from "react-dom";
 import { createRoot } from "react-dom/client";
 
-import { connect, startIngress } from "./ingress.js";
+import { connect, member, startIngress } from "./ingress.js";
 
 /** @import { TestContext } from "node:test" */
 
@@ -83,4 +83,12 @@ test("page_for_another_user_keeps_no_token_data_or_input", async (t) => {
   }
   assert.equal(page.render({ url: ingress.url, session: null }), "Please sign in");
   await Promise.all(closings);
+});
+
+test("viewers_after_the_admission_names_all_members", async (t) => {
+  const { ingress, client } = await connect(t);
+  const page = await mount(t, "board.tsx", "Viewers");
+  assert.equal(page.render({ client, x: 1, y: 2 }), "Joining");
+  (await ingress.next()).accept().admit([member("bob", null)]);
+  await page.shows("you, BOB");
 });

@@ -7,8 +7,8 @@ import { StrictMode, createElement } from "react";
 import { flushSync } from "react-dom";
 import { createRoot } from "react-dom/client";
 
-import { useClient, useCount, useFind, useStream, useWatch } from "../src/react.js";
-import { connect, failure, refusal } from "./ingress.js";
+import { useClient, useCount, useFind, usePresence, useStream, useWatch } from "../src/react.js";
+import { connect, failure, member, refusal } from "./ingress.js";
 
 /** @import { TestContext } from "node:test" */
 /** @import { Client } from "../src/index.js" */
@@ -36,6 +36,16 @@ function Answer({ client, owner }) {
   const discard = (/** @type {unknown} */ entry) => (typeof entry === "number" ? entry : undefined);
   const { value, error, isLoading } = useStream(client.object("Agent", owner), "events", { discard });
   return isLoading ? "loading" : `[${value ?? error?.status}]`;
+}
+
+/**
+ * The owner names the board and the value, as in `7:left`.
+ * @param {{ client: Client, owner: string }} props
+ */
+function Viewers({ client, owner }) {
+  const [key, place] = owner.split(":");
+  const { value, id, error, isLoading } = usePresence(client.object("Board", key), "viewers", { place }, "red");
+  return isLoading ? "loading" : `${error?.status ?? `${id} in ${value?.map((other) => other.id)}`}`;
 }
 
 /**
@@ -171,4 +181,49 @@ test("owned_client_survives_strict_mode_and_closes_with_its_user", async (t) => 
   }
   page.root.unmount();
   for (const client of clients.values()) await assert.rejects(client.attach("inv_1"), { name: "AbortError" });
+});
+
+test("presence_hook_joins_once_sends_new_values_and_leaves_on_unmount", async (t) => {
+  const { ingress, client } = await connect(t);
+  const page = mount(t, Viewers);
+  assert.equal(page.render(client, "7:left"), "loading");
+  const live = (await ingress.next()).accept().admit([member("bob", null)]);
+  assert.deepEqual(
+    live.subscriptions.map(({ join, argument, value }) => [join, argument, value]),
+    [["/Board/7/viewers", "red", { place: "left" }]],
+  );
+  await page.shows("me in me,bob");
+
+  assert.equal(page.render(client, "7:right"), "me in me,bob");
+  assert.deepEqual(JSON.parse((await ingress.next()).body).value, { place: "right" });
+  page.root.unmount();
+  await live.closed;
+  assert.equal(ingress.received.length, 2);
+});
+
+test("presence_hook_for_another_key_sends_its_value_only_there", async (t) => {
+  const { ingress, client } = await connect(t);
+  const page = mount(t, Viewers);
+  page.render(client, "7:left");
+  const first = (await ingress.next()).accept().admit();
+  await page.shows("me in me");
+
+  assert.equal(page.render(client, "8:right"), "loading");
+  const [{ join, secret, value }, ...others] = (await ingress.next()).subscriptions;
+  assert.deepEqual([join, value, others], ["/Board/8/viewers", { place: "right" }, []]);
+  assert.notEqual(secret, first.subscriptions[0].secret);
+});
+
+test("presence_hook_with_too_large_a_value_shows_an_error_until_one_fits", async (t) => {
+  const { ingress, client } = await connect(t);
+  const page = mount(t, Viewers);
+  page.render(client, "7:left");
+  (await ingress.next()).accept().admit();
+  await page.shows("me in me");
+
+  page.render(client, `7:${"x".repeat(1024)}`);
+  await page.shows("413");
+  page.render(client, "7:right");
+  assert.deepEqual((await ingress.next()).accept().admit().subscriptions[0].value, { place: "right" });
+  await page.shows("me in me");
 });
