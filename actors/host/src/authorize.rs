@@ -3,7 +3,10 @@
 //! A direct call is checked on the state that it would run on, so an allowed turn needs no other message. A stored
 //! invocation is checked again when it starts, because earlier ones may have changed the object's owner.
 //!
-//! A turn that a node retries after a failover is checked before it is stored, and again when it starts.
+//! A turn that a node retries after a failover is checked before it is stored, and again when it starts. The attempt of a
+//! flow checks its caller itself when it gets its key back after `cx.until`.
+
+use std::sync::Arc;
 
 use abide_model::authorization::{AccessOperation, ResultOwner};
 use abide_model::command::{Access, Invoke, Outcome, OutcomeKind, Target};
@@ -13,7 +16,7 @@ use abide_model::hold::CodePhase;
 use abide_model::id::InvocationId;
 use abide_model::protocol::{Failure, Header, caller};
 use abide_sdk::AccessRequest;
-use abide_sdk::host::{EntrySource, has_read_only_token_headers, take_caller_read};
+use abide_sdk::host::{CallerCheck, EntrySource, has_read_only_token_headers, take_caller_read};
 use abide_sdk::service::Fields;
 use bytes::Bytes;
 
@@ -111,7 +114,7 @@ pub(crate) fn recheck<P: Port>(
 
 /// Like [`recheck`], for an attempt of a flow. The current code decides, and a flow that has begun continues.
 pub(crate) fn recheck_flow<P: Port>(env: &Env<P>, start: &StartAttempt) -> Result<Option<Outcome>, AttemptFault> {
-    if !env.settings.cluster_rules.peer_rules().is_empty() && !start.has_begun() {
+    if !env.settings.cluster_rules.peer_rules().is_empty() && (!start.has_begun() || start.has_regained_key()) {
         await_function(env.settings.cluster_rules.peer_rules(), &start.work)?;
     }
     let service = env.service(&start.work.target.service);
@@ -119,6 +122,20 @@ pub(crate) fn recheck_flow<P: Port>(env: &Env<P>, start: &StartAttempt) -> Resul
     let entries = start.collections.clone().map(EntrySource::new);
     let state = CheckedState { fields: &start.fields, entries: entries.as_ref(), instance: &mut None };
     recheck(env, &service, &start.work, state)
+}
+
+/// Returns the check for a flow that could free its key, if a function applies to its caller.
+pub(crate) fn caller_check<P: Port>(env: &Env<P>, target: &Target, headers: &[Header]) -> Option<CallerCheck> {
+    let key = target.key.as_ref().filter(|_| target.access() == Access::Exclusive && caller::is_outside(headers))?;
+    let service = env.service(&target.service).filter(|service| service.has_authorize)?;
+    let handler = service.handler_index(&target.handler);
+    service.authorizes(handler).then(|| CallerCheck {
+        code: Arc::clone(&service.executable),
+        handler,
+        handler_name: handler_name(&service, handler, target).to_owned(),
+        key: key.clone(),
+        headers: headers.to_vec(),
+    })
 }
 
 /// Makes a stored request from outside wait while only other nodes have its function.
@@ -129,6 +146,14 @@ fn await_function(rules: &PeerRules, work: &Work) -> Result<(), AttemptFault> {
         return Err(AttemptFault::missing(Failure::coded(503, NO_CODE, text)));
     }
     Ok(())
+}
+
+/// Returns the name under which a function sees the handler of `target`.
+fn handler_name<'a>(service: &'a BoundService, handler: Option<usize>, target: &'a Target) -> &'a str {
+    let described = handler.map(|handler| &service.executable.descriptor().handlers[handler]);
+    let name = described.and_then(|described| described.names().last()).unwrap_or(&target.handler);
+    // `fn r#type` answers to both spellings, so a rule for `type` must cover both.
+    name.strip_prefix("r#").unwrap_or(name)
 }
 
 fn decide(
@@ -143,10 +168,7 @@ fn decide(
         Some(instance) => instance,
         None => turn::instantiate(service, state.fields, state.entries)?,
     };
-    let described = handler.map(|handler| &service.executable.descriptor().handlers[handler]);
-    let name = described.and_then(|described| described.names().last()).unwrap_or(&target.handler);
-    // `fn r#type` answers to both spellings, so a rule for `type` must cover both.
-    let name = name.strip_prefix("r#").unwrap_or(name);
+    let name = handler_name(service, handler, target);
     let key = target.key.as_deref().unwrap_or_default();
     let request = AccessRequest::new(operation, key, name, headers, !state.fields.is_empty());
     let decided = marker::in_phase(CodePhase::Authorize, || catch(|| instance.authorize(handler, &request)));

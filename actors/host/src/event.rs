@@ -9,6 +9,7 @@ use abide_model::handover::DrainMode;
 use abide_model::hold::CodeSite;
 use abide_model::id::{ActivationId, InvocationId, ObjectId, PartitionId};
 use abide_model::key_wait::WaitId;
+use abide_model::protocol::Code;
 use abide_model::table::JournalRow;
 use abide_sdk::host::{LatestState, StoredJournal, Weight};
 
@@ -155,6 +156,16 @@ impl StartAttempt {
             Some(stored) => (1..stored.entries()).any(|index| stored.read(index).is_ok_and(|entry| is_command(&entry))),
             None => self.journal.iter().skip(1).any(is_command),
         }
+    }
+
+    /// Returns whether the flow has got its key back after `cx.until`, and has issued no command since.
+    pub(crate) fn has_regained_key(&self) -> bool {
+        let code_at = |index: u32| match &self.stored {
+            Some(stored) => stored.read(index).ok().map(|entry| entry.code()),
+            None => self.journal.get(index as usize).map(JournalRow::code),
+        };
+        let mut latest_first = (0..self.journal_len()).rev().filter_map(code_at);
+        latest_first.find(|code| code.is_command()) == Some(Code::KEY_RELEASE)
     }
 
     /// Returns the number of journal entries, loaded or not.

@@ -351,6 +351,7 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
     let clock = Rc::clone(&env.clock);
     let id = work.id;
     let other_waits = other_waits(env, id, &target);
+    let caller_check = authorize::caller_check(env, &target, &work.headers);
     let key = target.key;
     let start = AttemptStart {
         key,
@@ -386,6 +387,9 @@ fn begin<P: Port>(env: &Env<P>, start: StartAttempt) -> Result<Guarded<Box<dyn E
         Ok(Ok(mut attempt)) => {
             if !other_waits.is_empty() {
                 attempt.set_other_waits(other_waits);
+            }
+            if let Some(check) = caller_check {
+                attempt.set_caller_check(check);
             }
             Ok(Guarded::new(Box::new(attempt)))
         }

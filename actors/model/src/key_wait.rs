@@ -41,6 +41,10 @@ pub struct KeyRelease {
     /// and a replay needs them for the code before this entry.
     #[prost(message, repeated, tag = "3")]
     pub fields: Vec<FieldChange>,
+    /// Whether `authorize` refuses the flow's caller on these fields. The flow has then handed its object over itself,
+    /// and continues without a further check.
+    #[prost(bool, tag = "4")]
+    pub excludes_caller: bool,
 }
 
 /// The payload of [`crate::protocol::Code::STILL_WAITING`].

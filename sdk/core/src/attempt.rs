@@ -13,6 +13,7 @@
 
 #[doc(hidden)]
 pub mod blocking;
+mod caller_check;
 mod compare;
 pub(crate) mod hash_order;
 mod latest;
@@ -24,6 +25,8 @@ pub(crate) mod scope;
 mod stored;
 mod weight;
 
+#[doc(hidden)]
+pub use caller_check::CallerCheck;
 pub(crate) use compare::other_type;
 #[doc(hidden)]
 pub use latest::{LatestState, ObjectVersion, StateSender};
@@ -376,6 +379,12 @@ impl Attempt {
         self.replay.borrow_mut().set_other_waits(conditions);
     }
 
+    /// Makes the flow check its caller again whenever it gets its key back.
+    #[doc(hidden)]
+    pub fn set_caller_check(&mut self, check: CallerCheck) {
+        self.replay.borrow_mut().set_caller_check(check);
+    }
+
     /// Rehearses the flow and checks `body` against the type of its awakeable number `signal`. Returns `None` if the
     /// code does not reach that awakeable.
     #[doc(hidden)]
@@ -612,7 +621,7 @@ fn finish(replay: &mut Replay, instance: &dyn Instance, result: HandlerResult) -
     let result = bounded(format_args!("the result"), result);
     let commits_state = result.is_ok() || replay.prepare_error();
     let mut still_waiting = None;
-    if commits_state && replay.is_exclusive() {
+    if commits_state && replay.is_exclusive() && !replay.has_lost_access() {
         let _offer = replay.offer_seen();
         let state = capture_write(replay.is_replaying(), || instance.fields());
         if let Ok((fields, _)) = &state {

@@ -20,6 +20,12 @@ impl WaitCondition {
         Self(Arc::new(move |object| object.downcast_ref().map(&condition)))
     }
 
+    /// Returns a condition that also holds if `other` does.
+    pub(crate) fn or(self, other: impl Fn(&dyn Any) -> Option<bool> + Send + Sync + 'static) -> Self {
+        let Self(own) = self;
+        Self(Arc::new(move |object: &dyn Any| Some(other(object)? || own(object)?)))
+    }
+
     /// Evaluates it for its own flow.
     pub(crate) fn holds(&self, object: &dyn Any) -> bool {
         (self.0)(object).expect("a condition has the type of its flow's object")

@@ -78,6 +78,16 @@ pub trait Executable: Any + Send + Sync {
         Ok(())
     }
 
+    /// Like [`Instance::authorize`], for the struct that [`Instance::visit`] passes. Returns `None` for any other type.
+    fn authorize_object(
+        &self,
+        _object: &dyn Any,
+        _handler: Option<usize>,
+        _request: &AccessRequest<'_>,
+    ) -> Option<bool> {
+        None
+    }
+
     /// Describes the types and operations of the code, if the macros generated it.
     fn outline(&self) -> Option<crate::outline::ServiceOutline> {
         None

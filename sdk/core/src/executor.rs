@@ -343,6 +343,12 @@ impl<T: Handlers> Executable for Executor<T> {
         T::__check_argument(handler, input.clone())
     }
 
+    fn authorize_object(&self, object: &dyn Any, handler: Option<usize>, request: &AccessRequest<'_>) -> Option<bool> {
+        let entity: &T = object.downcast_ref()?;
+        let _provided = enter_provided::<T>(self.provided.as_ref());
+        Some(authorize(entity, handler, request))
+    }
+
     fn instantiate(&self, fields: &Fields) -> Result<Box<dyn Instance>, StateError> {
         self.check_provided()?;
         let _provided = enter_provided::<T>(self.provided.as_ref());
@@ -353,6 +359,12 @@ impl<T: Handlers> Executable for Executor<T> {
             provided: self.provided.clone(),
         }))
     }
+}
+
+/// Runs the function of `handler`, or that of the type if it has none.
+fn authorize<T: Handlers>(entity: &T, handler: Option<usize>, request: &AccessRequest<'_>) -> bool {
+    let own = handler.and_then(|handler| entity.__authorize_handler(handler, request));
+    own.unwrap_or_else(|| entity.__authorize(request))
 }
 
 /// Makes `values` current. The constant removes this code from a type without dependencies.
@@ -385,8 +397,7 @@ impl<T: Handlers> Instance for EntityInstance<T> {
 
     fn authorize(&self, handler: Option<usize>, request: &AccessRequest<'_>) -> bool {
         let _provided = enter_provided::<T>(self.provided.as_ref());
-        let own = handler.and_then(|handler| self.entity.borrow().__authorize_handler(handler, request));
-        own.unwrap_or_else(|| self.entity.borrow().__authorize(request))
+        authorize(&*self.entity.borrow(), handler, request)
     }
 
     fn visit(&self, visit: &mut dyn FnMut(&mut dyn Any)) {

@@ -14,7 +14,7 @@
 pub use crate::access::{has_read_only_token_headers, take_caller_read};
 pub use crate::attempt::replay::MIGRATION_ENTRY;
 pub use crate::attempt::{
-    Attempt, AttemptError, AttemptStart, Clock, Execution, FreedKey, LatestState, ObjectVersion, Progress,
+    Attempt, AttemptError, AttemptStart, CallerCheck, Clock, Execution, FreedKey, LatestState, ObjectVersion, Progress,
     RehearsalReport, RetryReport, STEP_FAILURES_METADATA, StateSender, StepProbe, StoredJournal, Weight, blocking,
     monitor,
 };

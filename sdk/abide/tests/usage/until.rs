@@ -3,6 +3,7 @@
 mod cluster;
 mod collections;
 mod events;
+mod owners;
 
 use abide::prelude::*;
 use abide::testing::World;

@@ -23,6 +23,7 @@ mod history;
 mod inner;
 mod key_waits;
 mod last_retries;
+mod lost_access;
 mod lost_steps;
 mod mistakes;
 mod observation;
@@ -156,6 +157,8 @@ pub(crate) struct Replay {
     object_borrow: Option<ObjectBorrow>,
     entries: FlowEntries,
     key_waits: Option<Box<KeyWaits>>,
+    /// See [`lost_access`].
+    has_lost_access: bool,
     errors: Option<Box<errors::ReceivedErrors>>,
     steps: StepStarts,
     postponed: Postponements,
@@ -225,6 +228,7 @@ impl Replay {
             object_borrow: None,
             entries: FlowEntries::default(),
             key_waits: None,
+            has_lost_access: false,
             errors: None,
             steps: StepStarts::default(),
             postponed: Postponements::default(),
@@ -444,6 +448,11 @@ impl Replay {
         }
         if let Some(message) = still_waiting {
             self.outgoing.emit(message);
+        }
+        if self.has_lost_access {
+            let removal = self.outgoing.removal_mut();
+            removal.deletes_object = false;
+            removal.erases_own_key = false;
         }
         self.outgoing.emit_end();
     }

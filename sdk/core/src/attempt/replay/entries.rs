@@ -130,6 +130,9 @@ impl Replay {
 
     /// Returns the recorded answer, or reads and journals it. After a failure, every answer is empty.
     pub(crate) fn read_entries(&mut self, query: EntryQuery) -> EntryAnswer {
+        if self.has_lost_access {
+            self.end_without_access();
+        }
         if self.failure.is_some() {
             return EntryAnswer::default();
         }
@@ -268,7 +271,9 @@ impl Replay {
 
     /// Emits the output of a running step.
     pub(crate) fn stream(&mut self, change: CollectionChange) {
-        self.emit_entries(Code::STEP_OUTPUT, &WriteEntries { changes: vec![change] });
+        if !self.has_lost_access {
+            self.emit_entries(Code::STEP_OUTPUT, &WriteEntries { changes: vec![change] });
+        }
     }
 
     fn emit_entries(&mut self, code: Code, write: &WriteEntries) {

@@ -13,18 +13,23 @@
 //!
 //! Only the future of the wait can reach the object, and the code may have stopped polling it. The attempt therefore
 //! asks for it with a [`KeyProbe`], and keeps the key if there is no answer.
+//!
+//! Before it loads the last segment, the attempt checks its caller on that state ([`super::lost_access`]).
 
 use std::any::Any;
 use std::collections::VecDeque;
 use std::panic::Location;
+use std::sync::Arc;
 
 use abide_model::command::{FieldChange, Next};
 use abide_model::error::STATE_MISMATCH;
 use abide_model::key_wait::{KeyRelease, StillWaiting, WaitId};
 use abide_model::protocol::{Code, End, Failure, NotificationId, NotificationResult, RawMessage, Void};
 
+use super::lost_access::{self, lost_access};
 use super::state::writes::changed_fields;
 use super::{ObjectAddress, OpId, OpKind, RecordedCommand, Replay, ResultEvent};
+use crate::attempt::CallerCheck;
 use crate::attempt::compare::mismatch;
 use crate::collection::source::EntrySource;
 use crate::condition::{WaitCondition, false_waits};
@@ -64,6 +69,8 @@ pub(super) struct KeyWaits {
     applied: Fields,
     /// The conditions of the object's other waiters, as far as this node has them.
     others: Vec<(WaitId, WaitCondition)>,
+    /// Absent for a trusted caller, and for a handler without `authorize`.
+    caller: Option<Arc<CallerCheck>>,
     wait: Option<KeyWait>,
 }
 
@@ -83,6 +90,8 @@ struct KeyWait {
     phase: ProbePhase,
     /// Whether the flow has done nothing since it got the key back, so it needs no further journal entry.
     is_unchanged: bool,
+    /// See [`KeyRelease::excludes_caller`].
+    excludes_caller: bool,
 }
 
 /// The progress of the probe since the code last received a result.
@@ -91,6 +100,14 @@ enum ProbePhase {
     Asked(KeyProbe),
     /// The code polls the wait, and these other waits are false.
     Releasable(Vec<WaitId>),
+}
+
+fn decode_release(recorded: &RecordedCommand) -> Result<KeyRelease, Failure> {
+    recorded.message.decode().map_err(|error| mismatch::unreadable(recorded.index, &error.to_string()))
+}
+
+fn state_mismatch(error: StateError) -> Failure {
+    Failure::new(u32::from(STATE_MISMATCH.0), error.to_string())
 }
 
 impl Replay {
@@ -137,9 +154,7 @@ impl Replay {
         let Some(recorded) = place.and_then(|place| self.journal.peek(place)).transpose()? else {
             return Ok(std::mem::take(&mut waits.applied));
         };
-        let release: KeyRelease =
-            recorded.message.decode().map_err(|error| mismatch::unreadable(recorded.index, &error.to_string()))?;
-        for FieldChange { field, value } in release.fields {
+        for FieldChange { field, value } in decode_release(&recorded)?.fields {
             match value {
                 Some(value) => waits.released.insert(field, value),
                 None => waits.released.remove(&field),
@@ -150,6 +165,10 @@ impl Replay {
 
     pub(in crate::attempt) fn set_other_waits(&mut self, conditions: Vec<(WaitId, WaitCondition)>) {
         self.key_waits.get_or_insert_default().others = conditions;
+    }
+
+    pub(in crate::attempt) fn set_caller_check(&mut self, check: CallerCheck) {
+        self.key_waits.get_or_insert_default().caller = Some(Arc::new(check));
     }
 
     /// Refuses a wait that could not free the key, or could not update the flow's object.
@@ -169,14 +188,17 @@ impl Replay {
         condition: WaitCondition,
         place: &'static Location<'static>,
     ) -> Result<OpId, Terminal> {
-        if self.state.has_moved_collection() {
+        if self.has_lost_access {
+            self.end_without_access();
+        } else if self.state.has_moved_collection() {
             let text =
                 "a `Map` or `Log` outside of its field would lose its entries in `cx.until`: put it back or drop it";
             return Err(Terminal::new(500, text));
         }
         let completion = self.allocate_completion();
         let op = self.begin(NotificationId::Completion(completion), OpKind::Other);
-        let wait = KeyWait { op, completion, place, condition, phase: ProbePhase::Idle, is_unchanged: false };
+        let phase = ProbePhase::Idle;
+        let wait = KeyWait { op, completion, place, condition, phase, is_unchanged: false, excludes_caller: false };
         self.key_waits.get_or_insert_default().wait = Some(wait);
         Ok(op)
     }
@@ -224,13 +246,34 @@ impl Replay {
         }
     }
 
-    /// Enters the next segment, and returns its initial object. Runs user code. Returns `None` if the attempt has failed.
+    /// Enters the next segment, and returns its initial object. Runs user code.
+    ///
+    /// Returns `None` if the attempt has failed, or if the caller is refused, which ends the wait.
     pub(crate) fn pass_key_release(&mut self) -> Option<Box<dyn Instance>> {
         let entered = polling::outside(|| self.enter_segment());
-        entered.map_err(|failure| self.fail(failure, None)).ok()
+        entered.map_err(|failure| self.fail(failure, None)).ok().flatten()
     }
 
-    fn enter_segment(&mut self) -> Result<Box<dyn Instance>, Failure> {
+    /// Returns whether the caller is refused in the segment that the journal's next command begins. Runs user code.
+    fn refuses_caller(&self) -> Result<bool, Failure> {
+        let Some(waits) = self.key_waits.as_ref().filter(|waits| waits.later.len() == 1) else { return Ok(false) };
+        if self.has_gate(lost_access::GATE) {
+            return Ok(true);
+        }
+        // A further command shows that an earlier attempt has passed this check.
+        let has_continued = self.journal.code_at(1).is_some();
+        let Some(check) = waits.caller.as_ref().filter(|_| !has_continued) else { return Ok(false) };
+
+        let release = self.journal.peek(0).expect("a KeyRelease is next")?;
+        if decode_release(&release)?.excludes_caller {
+            return Ok(false);
+        }
+        let is_allowed = check.allows(&waits.applied, self.entries.source()).map_err(state_mismatch)?;
+        Ok(!is_allowed)
+    }
+
+    fn enter_segment(&mut self) -> Result<Option<Box<dyn Instance>>, Failure> {
+        let is_refused = self.refuses_caller()?;
         let index = self.journal.next_index();
         self.journal.reach(index);
         self.journal.drop_next(1);
@@ -244,15 +287,21 @@ impl Replay {
             wait.is_unchanged = segment.entries.is_empty() && !self.journal.is_replaying();
         }
         segment.results.into_iter().for_each(|event| self.results.push(event));
+        if is_refused {
+            self.withdraw_access();
+            if let Some(op) = self.key_wait().map(|wait| wait.op) {
+                self.resolve(op, Err(lost_access()));
+            }
+            return Ok(None);
+        }
         self.entries.begin_segment(segment.entries);
         self.restore_segment_state()?;
 
         let service = self.service.clone().expect("an attempt has its code");
         let load = || service.instantiate(self.initial_state());
-        let state_mismatch = |error: StateError| Failure::new(u32::from(STATE_MISMATCH.0), error.to_string());
         let instance = EntrySource::attach(self.entries.source(), load).map_err(state_mismatch)?;
         self.saw_state(&service, instance.as_ref()).map_err(state_mismatch)?;
-        Ok(instance)
+        Ok(Some(instance))
     }
 
     /// Ends the wait, because its condition holds on the new state.
@@ -271,6 +320,9 @@ impl Replay {
         }
         let Some(waits) = &mut self.key_waits else { return };
         if let Some(wait) = &mut waits.wait {
+            let is_allowed =
+                waits.caller.as_ref().map(|check| check.allows(self.state.stored(), self.entries.source()));
+            wait.excludes_caller = matches!(is_allowed, Some(Ok(false)));
             wait.phase = ProbePhase::Releasable(false_waits(&waits.others, object));
         }
     }
@@ -287,7 +339,13 @@ impl Replay {
             return None;
         }
         let waits = self.key_waits.as_mut()?;
-        let KeyWait { completion, place, condition, phase, is_unchanged, .. } = waits.wait.take()?;
+        let KeyWait { completion, place, mut condition, phase, is_unchanged, excludes_caller, .. } =
+            waits.wait.take()?;
+        if let Some(check) = waits.caller.clone().filter(|_| !excludes_caller) {
+            // The refusal follows the hand-over at once. Its time would otherwise reveal when the condition holds.
+            condition = condition.or(move |object| check.refuses_on(object));
+        }
+
         let mut messages = Vec::new();
         if let ProbePhase::Releasable(waits) = phase
             && !waits.is_empty()
@@ -303,7 +361,8 @@ impl Replay {
         let stored = self.state.stored();
         let change = |field: String| FieldChange { value: stored.get(&field).cloned(), field };
         let fields = changed_fields(&waits.released, stored, None).into_iter().map(change).collect();
-        let release = KeyRelease { completion, place: format!("{}:{}", place.file(), place.line()), fields };
+        let place = format!("{}:{}", place.file(), place.line());
+        let release = KeyRelease { completion, place, fields, excludes_caller };
         self.outgoing.emit(RawMessage::new(Code::KEY_RELEASE, &release));
         messages.extend(self.flush());
         Some(FreedKey { messages, condition })

@@ -468,6 +468,9 @@ impl Replay {
 
     /// Saves one collection without the other fields.
     pub(crate) fn save_collection(&mut self, collection: &CollectionHandle) {
+        if self.has_lost_access {
+            return;
+        }
         let mut report = StateReport::default();
         report.collections.push(collection.clone());
         let seen_report = std::mem::take(&mut self.state.seen_report);
