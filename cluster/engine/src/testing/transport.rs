@@ -1,6 +1,7 @@
 //! The client of a world. It retries requests after a crash, under an idempotency key or under a workflow's id.
 
 mod batch;
+mod presence;
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -11,8 +12,8 @@ use abide_model::command::{Access, Form};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::index::IndexQuery;
 use abide_sdk::client::{
-    Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, SignalResult, Stop, Transport, TransportError,
-    TypedHandlers,
+    Accepted, AcceptedStatus, BoxFuture, BoxStream, JoinedRoom, OutgoingRequest, SignalResult, Stop, Transport,
+    TransportError, TypedHandlers,
 };
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -228,6 +229,10 @@ impl Transport for WorldTransport {
         self.shared.follower_starts().begin(request, next.load(Ordering::Relaxed), |request| {
             self.follow(move |transport| transport.follow_log(request.clone(), Arc::clone(&next)))
         })
+    }
+
+    fn join(&self, request: OutgoingRequest, value: Bytes) -> BoxFuture<'_, Result<JoinedRoom, TransportError>> {
+        Box::pin(presence::join(self, request, value))
     }
 
     fn query_index(&self, query: IndexQuery) -> BoxFuture<'_, Result<Bytes, TransportError>> {
