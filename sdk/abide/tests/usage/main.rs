@@ -46,6 +46,7 @@ mod obstacles;
 mod ordered_keys;
 mod ownership;
 mod permits;
+mod presence;
 mod private;
 mod random_deploys;
 mod random_numbers;
