@@ -1,15 +1,17 @@
 //! Runs the mixed workload of the crate `promises` on three nodes with kills. `E2E_SECONDS` sets the duration, and
 //! `E2E_MIX` the features.
 
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use abide::Client;
 use abide::client::HttpTransport;
 use e2e::cluster::Plan;
 use e2e::random::Random;
 use e2e::{Cluster, Http, Sent, report, told, wait};
 use promises::history::{BinderUser, ClientReply};
-use promises::{BinderSelection, FeatureMix, RoundPlan, SERVICE, TestedCluster, WireRequests};
+use promises::{BinderSelection, ClientHost, FeatureMix, RoundPlan, SERVICE, TestedCluster, WireRequests};
 use serde_json::json;
 
 use crate::app;
@@ -63,6 +65,17 @@ impl NodeClients {
 
     fn authorized(&self, request: Sent) -> Sent {
         request.header("authorization", format!("Bearer {}", self.admin_token))
+    }
+}
+
+impl ClientHost for NodeClients {
+    async fn ask<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &self,
+        node: usize,
+        request: impl FnOnce(Client) -> F,
+    ) -> Option<T> {
+        let transport = self.transports[BinderUser::Ada as usize][node % NODES].clone();
+        Some(request(Client::new(Arc::new(transport))).await)
     }
 }
 

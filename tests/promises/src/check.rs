@@ -4,6 +4,7 @@ mod evidence;
 mod labels;
 mod privacy;
 mod refusals;
+mod rooms;
 mod timers;
 mod work;
 mod writes;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use crate::history::ClientOperation;
 use evidence::ClientEvidence;
+pub use rooms::check_rooms;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClientPromise {
@@ -37,11 +39,15 @@ pub enum ClientPromise {
     TrueRefusal,
     /// No two keys have the same unique value.
     Unique,
+    /// The `occupied` turns of an object alternate, and begin with `true`.
+    Alternates,
+    /// In the end, the last `occupied` turn and the list of each member show exactly the remaining members.
+    Present,
 }
 
 impl ClientPromise {
     pub(crate) fn may_be_kept_later(self) -> bool {
-        matches!(self, Self::Runs | Self::Fires)
+        matches!(self, Self::Runs | Self::Fires | Self::Present)
     }
 }
 
@@ -49,7 +55,7 @@ impl ClientPromise {
 pub struct Breach {
     pub promise: ClientPromise,
     summary: &'static str,
-    /// The involved operations, one on each line.
+    /// The involved operations or rooms, one on each line.
     operations: String,
 }
 

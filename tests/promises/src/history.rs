@@ -282,3 +282,26 @@ impl fmt::Display for ClientOperation {
         Ok(())
     }
 }
+
+/// A member of a room, as the other members see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ListedVisitor {
+    pub visitor: usize,
+    pub value: Option<u32>,
+}
+
+/// A visitor that has not left its room.
+#[derive(Clone, Debug)]
+pub struct RemainingVisitor {
+    /// Has the newest value that the visitor has set.
+    pub own: ListedVisitor,
+    /// The last list that it has received.
+    pub list: Vec<ListedVisitor>,
+}
+
+#[derive(Clone, Debug)]
+pub struct RoomSnapshot {
+    /// The arguments of the room's `occupied` turns, or `None` if the request for them has failed.
+    pub reports: Option<Vec<bool>>,
+    pub remaining: Vec<RemainingVisitor>,
+}

@@ -4,6 +4,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `app` | the object that the nodes run |
+//! | `lobby`, `rooms` | the object with presence, and its visitors |
 //! | `mix`, `draw` | the features of a round, and their random requests |
 //! | `round` | the clients, their retries and the final read |
 //! | `restore` | the history that a cluster must know after a restore |
@@ -15,14 +16,18 @@ mod app;
 mod check;
 mod draw;
 pub mod history;
+mod lobby;
 mod mix;
 mod restore;
+mod rooms;
 mod round;
 mod wire;
 
 pub use app::Binder;
-pub use check::{Breach, ClientPromise, check};
+pub use check::{Breach, ClientPromise, check, check_rooms};
+pub use lobby::Lobby;
 pub use mix::{FeatureMix, MixedFeature, UnknownFeature};
 pub use restore::RestoredMoment;
+pub use rooms::RoomPlan;
 pub use round::{RoundPlan, RoundReport};
-pub use wire::{BinderSelection, SERVICE, TestedCluster, WireRequests};
+pub use wire::{BinderSelection, ClientHost, SERVICE, TestedCluster, WireRequests};

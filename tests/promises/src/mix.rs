@@ -48,6 +48,8 @@ pub enum MixedFeature {
     RepeatingTimers,
     /// Flows that free their key until it changes.
     Conditions,
+    /// Visitors join rooms, on keys of their own.
+    Presence,
 }
 
 const NAMES: &[(MixedFeature, &str)] = &[
@@ -79,6 +81,7 @@ const NAMES: &[(MixedFeature, &str)] = &[
     (MixedFeature::StepTimeouts, "step-timeouts"),
     (MixedFeature::RepeatingTimers, "repeating-timers"),
     (MixedFeature::Conditions, "conditions"),
+    (MixedFeature::Presence, "presence"),
 ];
 
 /// A set of features. Its text lists names and `all` with commas, and `no-NAME` removes a feature.
@@ -96,7 +99,8 @@ impl FeatureMix {
         NAMES.iter().filter(move |(feature, _)| self.has(*feature)).map(|(_, name)| *name)
     }
 
-    pub(crate) fn has(self, feature: MixedFeature) -> bool {
+    #[must_use]
+    pub fn has(self, feature: MixedFeature) -> bool {
         self != self.without(feature)
     }
 
@@ -108,7 +112,8 @@ impl FeatureMix {
         Self(self.0 | other.0)
     }
 
-    fn without(self, feature: MixedFeature) -> Self {
+    #[must_use]
+    pub fn without(self, feature: MixedFeature) -> Self {
         Self(self.0 & !(1 << feature as u32))
     }
 

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use fastrand::Rng;
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -13,8 +14,9 @@ use crate::draw::{ClientMove, DELAY_MS_MAX, MoveSource};
 use crate::history::{
     BinderAction, BinderUser, ClientOperation, ClientReply, Eraser, KEYS, KeyedAction, RequestMode, RoundTrip,
 };
-use crate::mix::FeatureMix;
+use crate::mix::{FeatureMix, MixedFeature};
 use crate::restore::RestoredMoment;
+use crate::rooms::RoomPlan;
 use crate::wire::{self, BinderSelection, TestedCluster, WireRequests};
 
 const CLIENTS: usize = 6;
@@ -25,10 +27,10 @@ const BURST_MAX: usize = 8;
 const TRIES_MAX: usize = 20;
 /// Ends the audit of keys that never stop changing.
 const AUDITS_MAX: usize = 500;
-const RETRY_INTERVAL: Duration = Duration::from_millis(300);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(300);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// Accepted work counts as lost once the keys have not changed for this long.
-const STALL_MAX: Duration = Duration::from_secs(60);
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
 pub struct RoundPlan {
@@ -68,10 +70,26 @@ impl RoundPlan {
         };
         let users = [BinderUser::Ada, BinderUser::Bob].into_iter().cycle().take(CLIENTS);
         let clients = users.map(|user| round.run_client(MoveSource::new(rng.fork(), mix, user)));
-        let used = join_all(clients).await.into_iter().fold(FeatureMix::default(), FeatureMix::union);
-        calm.await;
-        let breaches = round.audit().await;
+        let clients = join_all(clients);
+
+        let calm = calm.shared();
+        let binders = async {
+            let used = clients.await.into_iter().fold(FeatureMix::default(), FeatureMix::union);
+            calm.clone().await;
+            (used, round.audit().await)
+        };
+        let rooms = async { Some(Box::pin(self.rooms(mix)?.run(cluster, calm.clone())).await) };
+        let ((mut used, mut breaches), room_breaches) = tokio::join!(biased; binders, rooms);
+        if let Some(found) = room_breaches {
+            used = used.with(MixedFeature::Presence);
+            breaches.extend(found);
+        }
         RoundReport { history: round.history.into_inner(), used, breaches }
+    }
+
+    fn rooms(self, mix: FeatureMix) -> Option<RoomPlan> {
+        let has_deletion = mix.has(MixedFeature::Deletions);
+        mix.has(MixedFeature::Presence).then_some(RoomPlan { seed: self.seed, duration: self.duration, has_deletion })
     }
 
     /// Audits a `cluster` that has just started from a backup of this round, and checks it against the round's
@@ -91,7 +109,10 @@ impl RoundPlan {
             nodes: RefCell::new(Rng::with_seed(self.seed)),
             history: RefCell::new(moment.rewind(history)),
         };
-        let breaches = round.audit().await;
+        let mut breaches = round.audit().await;
+        if let Some(rooms) = self.rooms(self.mix) {
+            breaches.extend(rooms.audit_empty(cluster).await);
+        }
         RoundReport { history: round.history.into_inner(), used: FeatureMix::default(), breaches }
     }
 }

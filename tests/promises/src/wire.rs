@@ -1,7 +1,7 @@
 //! Converts operations into requests of the SDK's transports, and their responses into replies.
 
 use abide::client::{OutgoingRequest, Start, Transport, TransportError};
-use abide::{CallError, Terminal};
+use abide::{CallError, Client, Terminal};
 use serde_json::{Value, json};
 
 use crate::app::{self, BinderInput};
@@ -9,8 +9,18 @@ use crate::history::{BinderAction, BinderUser, ClientOperation, ClientReply, Key
 
 pub const SERVICE: &str = "Binder";
 
-/// A cluster whose nodes bind [`crate::Binder`]. `node` is a random number, which selects the receiving node.
-pub trait TestedCluster {
+/// A cluster that lends its clients. `node` is a random number, which selects the receiving node.
+pub trait ClientHost {
+    /// Runs `request` with a client. Returns `None` if that client's process is down, or ends meanwhile.
+    fn ask<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &self,
+        node: usize,
+        request: impl FnOnce(Client) -> F,
+    ) -> impl Future<Output = Option<T>>;
+}
+
+/// A cluster whose nodes bind [`crate::Binder`], and [`crate::Lobby`] for the feature `presence`.
+pub trait TestedCluster: ClientHost {
     /// Passes a transport of `user` to [`WireRequests::submit`].
     fn submit(&self, node: usize, user: BinderUser, requests: WireRequests) -> impl Future<Output = Vec<ClientReply>>;
 

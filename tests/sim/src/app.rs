@@ -41,6 +41,7 @@ pub(crate) fn registry(build: Build, scenario: Scenario) -> abide::Registry {
         Build::New => changed.bind::<wallet::Wallet>().bind::<member::new::Member>(),
     };
     let changed = if scenario.moves.is_some() { changed.bind::<haul::Haul>() } else { changed };
+    let changed = if scenario.has_rooms { changed.bind::<promises::Lobby>() } else { changed };
     let native = changed
         .bind::<bank::Account>()
         .bind::<bank::Counter>()

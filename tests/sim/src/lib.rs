@@ -10,6 +10,7 @@
 //! | `app` | the handlers |
 //! | `clients`, `workload`, `operator` | tallied requests; payments, reads and random flows; orders |
 //! | `watchers`, `books`, `queries` | clients of watches, collections and indexes, with their checks |
+//! | `rooms` | the visitors of the crate `promises`, beside the ordinary workload |
 //! | `projections` | faulty sinks, with their checks |
 //! | `transactions` | transfers, unique values and erasures, with the check of strict serializability |
 //! | `storm`, `membership` | faults of processes, links and clocks; lost disks and changes of members |
@@ -54,6 +55,7 @@ mod queries;
 mod recording;
 mod reruns;
 mod rng;
+mod rooms;
 mod run;
 mod scenario;
 mod steps;
@@ -68,5 +70,5 @@ pub use clock_steps::run_clock_steps;
 pub use counts::EventCounts;
 pub use mixed::run_mixed;
 pub use recording::record;
-pub use run::{SeedReport, aim, has_transactions, run, run_lasting, run_planned, run_with_drivers};
+pub use run::{SeedReport, aim, has_transactions, run, run_lasting, run_planned, run_with_drivers, run_with_rooms};
 pub use violation::{Invariant, Violation};

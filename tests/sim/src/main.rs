@@ -57,6 +57,12 @@ struct SimArguments {
     /// Step the clocks under a continuous backup, and restore the moments that the status claims
     #[arg(long, conflicts_with_all = ["canary", "keep", "drivers", "transactions", "mix", "planned", "lasting", "record"])]
     clock_steps: bool,
+    /// Add visitors who join rooms to every seed
+    #[arg(
+        long,
+        conflicts_with_all = ["canary", "keep", "drivers", "transactions", "mix", "planned", "lasting", "clock_steps", "record"]
+    )]
+    rooms: bool,
     /// Write the committed logs of each seed to this folder, for the replay by later builds
     #[arg(
         long,
@@ -128,6 +134,7 @@ fn run_seed(arguments: &SimArguments, seed: u64) -> SeedReport {
         }
         (None, None) if arguments.planned => (sim::run_planned(seed), " --planned".to_owned()),
         (None, None) if arguments.clock_steps => (sim::run_clock_steps(seed), " --clock-steps".to_owned()),
+        (None, None) if arguments.rooms => (sim::run_with_rooms(seed), " --rooms".to_owned()),
         (None, None) if arguments.lasting => (sim::run_lasting(seed), " --lasting".to_owned()),
         (None, None) => match (arguments.mix, arguments.drivers) {
             (Some(mix), _) => {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use abide::Client;
 use abide::client::Transport as _;
 use abide::testing::cluster::hooks::has_replica;
 use abide::testing::cluster::{BackupPlan, ClusterPlan, NoAnswer, SimulatedCluster, now};
@@ -19,15 +20,19 @@ use abide_engine::engine::Engine;
 use abide_model::erasure::KeySelection;
 use abide_model::id::{Millis, PartitionId};
 use promises::history::{BinderUser, ClientReply};
-use promises::{Binder, BinderSelection, FeatureMix, RoundPlan, RoundReport, SERVICE, TestedCluster, WireRequests};
+use promises::{
+    Binder, BinderSelection, ClientHost, FeatureMix, Lobby, MixedFeature, RoundPlan, RoundReport, SERVICE,
+    TestedCluster, WireRequests,
+};
 use tokio::time::{sleep, timeout};
 
 use crate::monitor::Monitor;
 use crate::rng::Rng;
+use crate::rooms::{InProcessClients, check_breaches};
 use crate::run::{SeedReport, wait_until};
 use crate::scenario::Scenario;
 use crate::storm::Storm;
-use crate::violation::{Check, Invariant, check, panicked};
+use crate::violation::{Check, Invariant, panicked};
 use crate::{holders, membership, steps};
 use restore::{FinishedRound, SavedLog};
 use store::SharedStore;
@@ -57,7 +62,7 @@ pub(crate) fn play(scenario: Scenario, mix: FeatureMix) -> SeedReport {
 
 pub(crate) fn play_with(scenario: Scenario, mix: FeatureMix, monitor: &Arc<Monitor>) -> SeedReport {
     let seed = scenario.seed;
-    let mut plan = ClusterPlan::new(registry(), seed);
+    let mut plan = ClusterPlan::new(registry(mix), seed);
     scenario.configure(&mut plan);
     plan.hooks = monitor.clone();
     let folder = tempfile::tempdir_in(MEMORY_FOLDER).or_else(|_| tempfile::tempdir());
@@ -80,16 +85,17 @@ pub(crate) fn play_with(scenario: Scenario, mix: FeatureMix, monitor: &Arc<Monit
     SeedReport { seed, violation, counts, trace_hash: seen.history.trace_hash, scenario: format!("{scenario:?}") }
 }
 
-fn registry() -> abide::Registry {
-    abide::Registry::builder().bind::<Binder>().build()
+/// A further type would shift the seeds that tests have pinned, so only a mix with presence has the lobby.
+fn registry(mix: FeatureMix) -> abide::Registry {
+    let binders = abide::Registry::builder().bind::<Binder>();
+    if mix.has(MixedFeature::Presence) { binders.bind::<Lobby>().build() } else { binders.build() }
 }
 
 fn check_history(report: &RoundReport) -> Check {
     for (id, operation) in report.history.iter().enumerate() {
         tracing::info!("#{id}: {operation:#}");
     }
-    let breaches: Vec<_> = report.breaches.iter().map(ToString::to_string).collect();
-    check(breaches.is_empty(), Invariant::ClientPromises, || breaches.join("\n"))
+    check_breaches(&report.breaches)
 }
 
 struct MixedRun<'a> {
@@ -189,6 +195,16 @@ impl MixedRun<'_> {
             self.monitor.count(feature);
         }
         check_history(report)
+    }
+}
+
+impl ClientHost for MixedRun<'_> {
+    async fn ask<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+        &self,
+        node: usize,
+        request: impl FnOnce(Client) -> F,
+    ) -> Option<T> {
+        InProcessClients(self.cluster).ask(node, request).await
     }
 }
 

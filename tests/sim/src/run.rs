@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use abide::testing::cluster::{ClusterPlan, SimulatedCluster, now};
-use promises::FeatureMix;
+use promises::{FeatureMix, MixedFeature};
 use tokio::time::{Instant, sleep};
 
 use crate::app::basket::Build;
@@ -28,7 +28,7 @@ use crate::storm::Storm;
 use crate::violation::{Check, Invariant, Violation, check, panicked};
 use crate::watchers::Watchers;
 use crate::workload::Workload;
-use crate::{app, audit, backup, books, holders, membership, mixed, reruns, steps};
+use crate::{app, audit, backup, books, holders, membership, mixed, reruns, rooms, steps};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time by which timers and expiries may be overdue at the end of a run.
@@ -63,6 +63,14 @@ pub fn run_lasting(seed: u64) -> SeedReport {
     play(Scenario::draw_lasting(seed))
 }
 
+/// Runs the random scenario of `seed`, with visitors who join rooms.
+#[must_use]
+pub fn run_with_rooms(seed: u64) -> SeedReport {
+    let mut scenario = Scenario::draw(seed);
+    scenario.has_rooms = true;
+    play(scenario)
+}
+
 /// Returns whether the random scenario of `seed` has transactions.
 #[must_use]
 pub fn has_transactions(seed: u64) -> bool {
@@ -83,7 +91,12 @@ pub fn run_with_drivers(seed: u64, drivers: u8) -> SeedReport {
 pub fn aim(seed: u64, canary: Canary, is_active: bool) -> SeedReport {
     let mut scenario = Scenario::aim(seed, canary);
     scenario.canary = is_active.then_some(canary);
-    if scenario.is_mixed { mixed::play(scenario, FeatureMix::ALL) } else { play(scenario) }
+    // No canary concerns the visitors, who would only cost time.
+    if scenario.is_mixed {
+        mixed::play(scenario, FeatureMix::ALL.without(MixedFeature::Presence))
+    } else {
+        play(scenario)
+    }
 }
 
 pub(crate) fn play(scenario: Scenario) -> SeedReport {
@@ -149,7 +162,13 @@ async fn simulate(scenario: Scenario, cluster: &SimulatedCluster, monitor: &Arc<
             // A client's last request may wait behind a backlog.
             await_active_work();
         };
-        tokio::join!(biased; faults, clients.run());
+        let is_healthy = || {
+            let is_calm = monitor.lock().is_calm;
+            is_calm && check_health(cluster).is_ok()
+        };
+        let visits = Box::pin(rooms::run(scenario, cluster, is_healthy));
+        let (.., visited) = tokio::join!(biased; faults, clients.run(), visits);
+        visited?;
         let mut has_sources = true;
         while check_work(monitor).is_err() {
             if has_sources && monitor.lock().history.model.parts.iter().all(|part| part.schedules.is_empty()) {

@@ -72,6 +72,8 @@ pub(crate) struct Scenario {
     pub(crate) has_deployed_turns: bool,
     /// Whether an operator pauses and resumes handlers.
     pub(crate) pauses_handlers: bool,
+    /// Whether visitors join rooms, see `rooms`.
+    pub(crate) has_rooms: bool,
     /// Whether the nodes run projections.
     pub(crate) projects: bool,
     /// Whether the run produces more dead letters than a partition keeps.

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use promises::ClientPromise::{Due, Erased, Fires, Once, Ordered, Private, Readable, Runs, TrueRefusal, Unique};
+use promises::ClientPromise::{
+    Alternates, Due, Erased, Fires, Once, Ordered, Present, Private, Readable, Runs, TrueRefusal, Unique,
+};
 use promises::history::BinderAction::{
     Append, CancelNamedTimer, CancelTimer, Claim, Delete, EraseKey, ErasePrefix, Export, Fail, Fetch, HandOver, Label,
     Poll, Read, Relay, SetNamedTimer, SetRepeatingTimer, SetTimer, TimeOut,
@@ -10,7 +12,7 @@ use promises::history::BinderAction::{
 use promises::history::BinderMark::{Fired, Ran};
 use promises::history::{
     BinderAction, BinderMark, BinderUser, BinderView, ClientOperation, ClientReply, EndlessWait, Eraser, KEYS,
-    KeyedAction, RequestMode, RoundTrip,
+    KeyedAction, ListedVisitor, RemainingVisitor, RequestMode, RoomSnapshot, RoundTrip,
 };
 use promises::{ClientPromise, FeatureMix};
 
@@ -41,7 +43,7 @@ fn all_features_under_faults_keep_all_promises() {
 
 /// Returns the features with which the following seeds found their faults.
 fn pinned_mix() -> FeatureMix {
-    "all,no-repeating-timers,no-conditions".parse().expect("the features exist")
+    "all,no-repeating-timers,no-conditions,no-presence".parse().expect("the features exist")
 }
 
 #[test]
@@ -364,4 +366,30 @@ fn unique_value_on_two_keys_is_a_breach() {
 fn unanswered_audit_is_a_breach() {
     let history = script().add(RequestMode::Call, &[Read; KEYS], ClientReply::Unknown).operations;
     assert_eq!(promises::check(&history, Duration::ZERO)[0].promise, Runs);
+}
+
+/// Checks a room in which visitor 0 remains with the value 7, if it has a `list` of visitors and values.
+fn room_breaches(reports: &[bool], list: Option<&[(usize, u32)]>) -> Vec<ClientPromise> {
+    let listed = |&(visitor, value): &(usize, u32)| ListedVisitor { visitor, value: Some(value) };
+    let visitor = list.map(|list| RemainingVisitor { own: listed(&(0, 7)), list: list.iter().map(listed).collect() });
+    let room = RoomSnapshot { reports: Some(reports.to_vec()), remaining: Vec::from_iter(visitor) };
+    promises::check_rooms(&[room]).iter().map(|breach| breach.promise).collect()
+}
+
+#[test]
+fn lost_or_repeated_occupied_turn_is_a_breach() {
+    assert_eq!(room_breaches(&[], None), []);
+    assert_eq!(room_breaches(&[true, false], None), []);
+    assert_eq!(room_breaches(&[false], None), [Alternates]);
+    assert_eq!(room_breaches(&[true, true, false], None), [Alternates]);
+    assert_eq!(room_breaches(&[true], None), [Present]);
+    assert_eq!(room_breaches(&[true, false], Some(&[(0, 7)])), [Present]);
+}
+
+#[test]
+fn list_with_a_missing_departed_or_outdated_member_is_a_breach() {
+    assert_eq!(room_breaches(&[true], Some(&[(0, 7)])), []);
+    assert_eq!(room_breaches(&[true], Some(&[])), [Present]);
+    assert_eq!(room_breaches(&[true], Some(&[(0, 7), (1, 2)])), [Present]);
+    assert_eq!(room_breaches(&[true], Some(&[(0, 6)])), [Present]);
 }

@@ -30,6 +30,8 @@ const LASTING_SEEDS: u64 = 8;
 
 const CLOCK_STEP_SEEDS: u64 = 8;
 
+const ROOM_SEEDS: u64 = 6;
+
 const PLANNED_SEEDS: u64 = 12;
 
 const PLANNED_EVENTS: &str = "handovers, draining attempts, relayed commands, duplicate relays, yields, expired leases, \
@@ -49,6 +51,11 @@ fn planned_scenarios_keep_invariants_and_reach_all_events() {
 #[test]
 fn work_through_ready_nodes_ends_while_a_fault_lasts() {
     assert_reached(sim::run_lasting, LASTING_SEEDS, "slow disks, cut links, requests during faults");
+}
+
+#[test]
+fn rooms_under_faults_report_their_members() {
+    assert_reached(sim::run_with_rooms, ROOM_SEEDS, "occupied rooms, emptied rooms, crashes");
 }
 
 #[test]

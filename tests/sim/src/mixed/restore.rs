@@ -124,7 +124,7 @@ impl FinishedRound {
         // One node often leads all partitions, so the nodes' own clocks rarely test the rules for messages.
         let is_backdated = scenario.partition_count > 1 && rng.chance(4_000);
         let hooks = Arc::new(DiskHooks::default());
-        let mut plan = ClusterPlan::new(registry(), !scenario.seed);
+        let mut plan = ClusterPlan::new(registry(self.plan.mix), !scenario.seed);
         plan.partitions = partitions;
         plan.hooks = hooks.clone();
         plan.restored_level = Some(abide_model::codec::features());

@@ -30,7 +30,7 @@ fn main() -> ExitCode {
         "actors" => actors::serve(),
         "bank" => abide::Server::builder().bind::<samples::bank::Account>().serve(),
         "billing" => billing::serve(),
-        "binders" => abide::Server::builder().bind::<promises::Binder>().serve(),
+        "binders" => abide::Server::builder().bind::<promises::Binder>().bind::<promises::Lobby>().serve(),
         "build-1" => build_1::serve(),
         "build-2" => build_2::serve(),
         "cards" => projected::serve_cards(),
