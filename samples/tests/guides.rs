@@ -15,6 +15,7 @@ mod options;
 mod ownership;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod presence;
 mod schedules;
 mod state;
 mod subscribers;
