@@ -10,6 +10,7 @@ pub(crate) mod member;
 pub(crate) mod meter;
 mod observed;
 pub(crate) mod scripts;
+mod sluice;
 pub(crate) mod tally;
 pub(crate) mod ticket;
 pub(crate) mod till;
@@ -42,6 +43,7 @@ pub(crate) fn registry(build: Build, scenario: Scenario) -> abide::Registry {
     };
     let changed = if scenario.moves.is_some() { changed.bind::<haul::Haul>() } else { changed };
     let changed = if scenario.has_rooms { changed.bind::<promises::Lobby>() } else { changed };
+    let changed = if scenario.has_key_waits { changed.bind::<sluice::Sluice>() } else { changed };
     let native = changed
         .bind::<bank::Account>()
         .bind::<bank::Counter>()

@@ -70,5 +70,8 @@ pub use clock_steps::run_clock_steps;
 pub use counts::EventCounts;
 pub use mixed::run_mixed;
 pub use recording::record;
-pub use run::{SeedReport, aim, has_transactions, run, run_lasting, run_planned, run_with_drivers, run_with_rooms};
+pub use run::{
+    SeedReport, aim, has_transactions, run, run_lasting, run_planned, run_with_drivers, run_with_key_waits,
+    run_with_rooms,
+};
 pub use violation::{Invariant, Violation};

@@ -63,6 +63,14 @@ struct SimArguments {
         conflicts_with_all = ["canary", "keep", "drivers", "transactions", "mix", "planned", "lasting", "clock_steps", "record"]
     )]
     rooms: bool,
+    /// Add flows that wait in `cx.until` to every seed
+    #[arg(
+        long,
+        conflicts_with_all = [
+            "canary", "keep", "drivers", "transactions", "mix", "planned", "lasting", "clock_steps", "record", "rooms"
+        ]
+    )]
+    until: bool,
     /// Write the committed logs of each seed to this folder, for the replay by later builds
     #[arg(
         long,
@@ -135,6 +143,7 @@ fn run_seed(arguments: &SimArguments, seed: u64) -> SeedReport {
         (None, None) if arguments.planned => (sim::run_planned(seed), " --planned".to_owned()),
         (None, None) if arguments.clock_steps => (sim::run_clock_steps(seed), " --clock-steps".to_owned()),
         (None, None) if arguments.rooms => (sim::run_with_rooms(seed), " --rooms".to_owned()),
+        (None, None) if arguments.until => (sim::run_with_key_waits(seed), " --until".to_owned()),
         (None, None) if arguments.lasting => (sim::run_lasting(seed), " --lasting".to_owned()),
         (None, None) => match (arguments.mix, arguments.drivers) {
             (Some(mix), _) => {

@@ -15,6 +15,7 @@ pub(crate) mod index;
 mod initial;
 mod keep;
 mod kept;
+mod key_wait;
 mod letter;
 mod line;
 mod occupancy;
@@ -56,6 +57,7 @@ use crate::violation::{Check, Invariant, check};
 use collection::CollectionModel;
 pub(crate) use compare::{all, compare};
 use erasure::ErasuresModel;
+use key_wait::WaiterModel;
 use part::PreparedModel;
 use permit::LimitModel;
 use promise::PromiseModel;
@@ -104,6 +106,8 @@ pub(crate) struct PartitionModel {
     prepared: BTreeMap<InvocationId, PreparedModel>,
     /// The members of all lines of transactions, oldest first.
     lines: Vec<line::LineMember>,
+    /// The objects that this command has changed, or whose named waiter it has woken.
+    key_reviews: Vec<(ObjectId, Option<InvocationId>)>,
     unique: UniqueModel,
     erasures: ErasuresModel,
     /// The due time and the first invocation of each chunk of waiters that a leader has yet to wake.
@@ -195,6 +199,8 @@ pub(crate) struct InvocationModel {
     /// The lease of the latest attempt. It counts only while that attempt runs.
     lease: Option<LeaseRow>,
     awaits_code: bool,
+    /// Whether it has ever freed its key. It lacks the key while it has no `seq`.
+    is_key_waiter: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -231,6 +237,7 @@ pub(crate) struct ObjectModel {
     collections: BTreeMap<CollectionId, CollectionModel>,
     queue: VecDeque<InvocationId>,
     next_seq: u64,
+    waiters: Vec<WaiterModel>,
     /// The state's TTL in ms, or 0 if it never expires.
     ttl: u64,
     expires: u64,
@@ -260,6 +267,7 @@ impl Model {
             let part = &mut self.parts[partition as usize];
             part.command(command)?;
             part.take_local();
+            part.review_keys();
             part.settle_claims();
             part.take_local();
             check(part.misnamed.is_none(), Invariant::I2Linearizable, || part.misnamed.clone().unwrap_or_default())?;
@@ -439,6 +447,7 @@ impl PartitionModel {
             standby: None,
             lease: None,
             awaits_code: false,
+            is_key_waiter: false,
         };
         self.invocations.insert(id, inv);
     }
@@ -447,6 +456,9 @@ impl PartitionModel {
     fn admit(&mut self, id: InvocationId) {
         if self.hold(id) {
             return;
+        }
+        if let Some(object) = self.invocations.get(&id).and_then(|inv| inv.target.exclusive_object()) {
+            self.offer_free_key(&object);
         }
         let Some(inv) = self.invocations.get_mut(&id) else { return };
         let form = inv.target.form();
@@ -467,6 +479,9 @@ impl PartitionModel {
     }
 
     fn start(&mut self, id: InvocationId) {
+        if self.request_key(id) {
+            return;
+        }
         self.count_attempt(id);
         self.set(id, ModelStatus::Running);
     }

@@ -113,6 +113,23 @@ impl SimulatedOperator<'_> {
         }
     }
 
+    /// Gives a random order to a flow that waits in `cx.until`, or that an earlier order has paused.
+    pub(crate) async fn disturb_sluice(&self, rng: &mut Rng) {
+        let order = match rng.below(5) {
+            0 => Order::Kill,
+            1 => Order::Cancel,
+            2 => Order::Pause,
+            _ => Order::Resume { deployment: Deployment::Keep },
+        };
+        let candidates = self.monitor.lock().history.model.select(|target, status| {
+            target.service == "Sluice" && matches!(status, Some(ModelStatus::Suspended(_) | ModelStatus::Paused))
+        });
+        if !candidates.is_empty() {
+            self.monitor.count("orders for waiters");
+            self.control(rng.pick(&candidates), order).await;
+        }
+    }
+
     pub(crate) async fn edit(&self, rng: &mut Rng) {
         let object = ObjectId { service: rng.pick(&["Cart", "Cart", "Deal"]).into(), key: any_key(rng) };
         let (version, writer) = self.monitor.lock().history.model.object(&object).map_or((0, 0), |it| it.version);

@@ -71,6 +71,14 @@ pub fn run_with_rooms(seed: u64) -> SeedReport {
     play(scenario)
 }
 
+/// Runs the random scenario of `seed`, with flows that wait in `cx.until`.
+#[must_use]
+pub fn run_with_key_waits(seed: u64) -> SeedReport {
+    let mut scenario = Scenario::draw(seed);
+    scenario.has_key_waits = true;
+    play(scenario)
+}
+
 /// Returns whether the random scenario of `seed` has transactions.
 #[must_use]
 pub fn has_transactions(seed: u64) -> bool {

@@ -74,6 +74,8 @@ pub(crate) struct Scenario {
     pub(crate) pauses_handlers: bool,
     /// Whether visitors join rooms, see `rooms`.
     pub(crate) has_rooms: bool,
+    /// Whether flows wait in `cx.until`.
+    pub(crate) has_key_waits: bool,
     /// Whether the nodes run projections.
     pub(crate) projects: bool,
     /// Whether the run produces more dead letters than a partition keeps.

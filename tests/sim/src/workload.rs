@@ -24,6 +24,8 @@ use crate::violation::{Invariant, check};
 /// A paused flow blocks its key until the calm, so a worker abandons a request after this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const VISITS: usize = 3;
+/// The longest pause between two requests for sluices, in ms. It keeps the waiters of a key below their limit.
+const SLUICE_GAP_MS_MAX: u64 = 300;
 
 pub(crate) struct Workload<'a> {
     pub(crate) scenario: Scenario,
@@ -36,7 +38,7 @@ impl Workload<'_> {
     pub(crate) async fn run(&self) {
         let workers = join_all((0..self.scenario.worker_count).map(|worker| self.work(worker)));
         let wallets = WalletClients { scenario: self.scenario, cluster: self.cluster, monitor: self.monitor };
-        tokio::join!(biased; workers, self.flood(), Box::pin(wallets.run()));
+        tokio::join!(biased; workers, self.flood(), Box::pin(wallets.run()), Box::pin(self.use_sluices()));
     }
 
     async fn work(&self, worker: u64) {
@@ -52,6 +54,28 @@ impl Workload<'_> {
         for _ in 0..batches {
             sleep(Duration::from_millis(100)).await;
             join_all((0..100).map(|_| self.send(0, request("Cart", Some("flooded".into()), "poke", &0)))).await;
+        }
+    }
+
+    async fn use_sluices(&self) {
+        let mut rng = Rng::stream(self.scenario.seed, "sluices");
+        while self.scenario.has_key_waits && !self.monitor.lock().is_calm {
+            sleep(rng.millis(1, SLUICE_GAP_MS_MAX)).await;
+            let _ = timeout(REQUEST_TIMEOUT, self.use_sluice(&mut rng)).await;
+        }
+    }
+
+    async fn use_sluice(&self, rng: &mut Rng) {
+        let place = rng.index(self.cluster.len());
+        let key = Some(rng.pick(&["east", "west"]).to_owned());
+        match rng.below(10) {
+            0 => SimulatedOperator { cluster: self.cluster, monitor: self.monitor, place }.disturb_sluice(rng).await,
+            1..=3 => self.call(place, request("Sluice", key, "raise", &())).await,
+            4 => self.send(place, request("Sluice", key, "raise", &())).await,
+            _ => {
+                let rises: Vec<_> = (0..rng.range(1, 2)).map(|_| rng.range(0, 3)).collect();
+                self.send(place, request("Sluice", key, "pass", &(rises, rng.range(1, 3_000)))).await;
+            }
         }
     }
 

@@ -32,6 +32,8 @@ const CLOCK_STEP_SEEDS: u64 = 8;
 
 const ROOM_SEEDS: u64 = 6;
 
+const KEY_WAIT_SEEDS: u64 = 6;
+
 const PLANNED_SEEDS: u64 = 12;
 
 const PLANNED_EVENTS: &str = "handovers, draining attempts, relayed commands, duplicate relays, yields, expired leases, \
@@ -56,6 +58,12 @@ fn work_through_ready_nodes_ends_while_a_fault_lasts() {
 #[test]
 fn rooms_under_faults_report_their_members() {
     assert_reached(sim::run_with_rooms, ROOM_SEEDS, "occupied rooms, emptied rooms, crashes");
+}
+
+#[test]
+fn flows_that_free_their_key_agree_with_the_model() {
+    let events = "freed keys, returned keys, woken waiters, orders for waiters, crashes";
+    assert_reached(sim::run_with_key_waits, KEY_WAIT_SEEDS, events);
 }
 
 #[test]

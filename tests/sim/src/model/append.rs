@@ -3,6 +3,7 @@
 use abide_model::collection::WriteEntries;
 use abide_model::command::{Append, Control, Holder, Invoke, OutboxBody, Outcome, Signal, Sink, Target, Verb};
 use abide_model::id::{AwakeableId, InvocationId, ObjectId};
+use abide_model::key_wait::StillWaiting;
 use abide_model::limits::CALL_CHAIN_MAX;
 use abide_model::protocol::{
     AwakeableResult, Call, Code, CompleteAwakeable, EagerStateResult, Failure, GetEagerState, InvocationTarget,
@@ -15,6 +16,7 @@ use prost::Message as _;
 
 use super::end::EndCause;
 use super::initial::is_initial;
+use super::key_wait::ReleaseMessage;
 use super::timer::Timer;
 use super::{InvocationModel, ModelStatus, PartitionModel, binary};
 use crate::app::scripts::SCRIPTED;
@@ -56,6 +58,7 @@ impl PartitionModel {
         let object = inv.target.object();
         let ttl = inv.terms.ttl;
         let mut changed = None;
+        let mut release = None;
         let seen = append.seen as usize;
         for message in append.messages {
             let raw = message.raw();
@@ -68,7 +71,26 @@ impl PartitionModel {
                     self.published(changed, ttl);
                     self.counts.count("suspensions");
                     self.suspend(id, &decode(&raw)?, seen);
+                    if let Some(release) = release {
+                        self.free_key(id, release);
+                    }
                     return Ok(());
+                }
+                Code::KEY_RELEASE => {
+                    self.invocations.entry(id).and_modify(|inv| inv.failures = 0);
+                    release = Some(ReleaseMessage::NewWait((raw.code, raw.payload)));
+                    continue;
+                }
+                Code::KEY_RETURN => {
+                    release = Some(ReleaseMessage::SameWait);
+                    continue;
+                }
+                Code::STILL_WAITING => {
+                    self.published(changed.take(), ttl);
+                    if let Some(obj) = object.as_ref().and_then(|object| self.objects.get_mut(object)) {
+                        obj.note_false(&decode::<StillWaiting>(&raw)?.waits);
+                    }
+                    continue;
                 }
                 Code::PROPOSE_RUN_COMPLETION => {
                     let run: ProposeRunCompletion = decode(&raw)?;

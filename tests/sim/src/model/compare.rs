@@ -226,7 +226,7 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         handled_len: 0,
         lost_len: 0,
         is_cancelled_at_rest: false,
-        is_key_waiter: false,
+        is_key_waiter: inv.is_key_waiter,
         input_checksum: 0,
         digest: inv.terms.digest.0,
     }
@@ -325,6 +325,7 @@ fn objects(view: &dyn RawView, part: &PartitionModel) -> Check<BTreeMap<ObjectId
         check(row.holds_reads == part.holds_reads(object), Invariant::I38WholeReads, || {
             format!("p{}: {object} has `holds_reads` wrongly set to {}", part.number, row.holds_reads)
         })?;
+        super::key_wait::compare(part, obj, &row)?;
         let found = queues.remove(object).unwrap_or_default();
         let seq = |id: &InvocationId| part.invocations.get(id).and_then(|inv| inv.seq).unwrap_or(0);
         let expected: Vec<_> = obj.queue.iter().map(|id| (seq(id), Some(*id))).collect();

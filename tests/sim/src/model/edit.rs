@@ -56,6 +56,9 @@ impl PartitionModel {
         self.record_ticket(object);
         self.unique.note_change(object);
         let Some(obj) = self.objects.get(object) else { return };
+        if !obj.waiters.is_empty() {
+            self.key_reviews.push((object.clone(), None));
+        }
         let known = self.states.entry((object.clone(), obj.version)).or_insert_with(|| obj.fields.clone());
         if *known != obj.fields {
             let text = format!("version {:?} of {object} is {known:?} and {:?}", obj.version, obj.fields);

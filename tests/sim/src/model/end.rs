@@ -4,7 +4,7 @@ use abide_model::command::{Form, Outcome};
 use abide_model::id::{InvocationId, ObjectId};
 
 use super::part::with_position;
-use super::{InvocationModel, PartitionModel};
+use super::{InvocationModel, ObjectModel, PartitionModel};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum EndCause {
@@ -31,6 +31,9 @@ impl PartitionModel {
         let outcome = &with_position(&inv.target, outcome, by);
         self.forget_prepared(id);
         self.drop_timers(id);
+        if let Some(object) = inv.target.exclusive_object().filter(|_| inv.is_key_waiter) {
+            self.forget_waiter(id, &object);
+        }
         if let Some(object) = inv.target.writable_object().filter(|_| inv.has_written_entries) {
             self.drop_unbound(&object);
         }
@@ -65,7 +68,7 @@ impl PartitionModel {
         let Some(obj) = self.objects.get_mut(&object) else { return };
         let was_first = obj.queue.front() == Some(&id);
         obj.queue.retain(|queued| *queued != id);
-        if !was_first {
+        if !was_first || self.offer_key(&object, inv.seq) {
             return;
         }
         let mut emptied = false;
@@ -83,7 +86,8 @@ impl PartitionModel {
                 obj.queue.pop_front();
             }
         }
-        if emptied || self.objects.get(&object).is_some_and(|obj| obj.is_deleted || obj.version == (0, 0)) {
+        let is_empty = |obj: &ObjectModel| obj.waiters.is_empty() && (obj.is_deleted || obj.version == (0, 0));
+        if emptied || self.objects.get(&object).is_some_and(is_empty) {
             self.forget_object(&object);
         }
     }

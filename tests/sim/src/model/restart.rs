@@ -81,6 +81,7 @@ impl PartitionModel {
             standby: None,
             lease: None,
             awaits_code: false,
+            is_key_waiter: false,
             terms,
             times: (self.log_time, 0),
             failures: 0,

@@ -130,6 +130,7 @@ impl PartitionModel {
         let obj = self.objects.entry(object.clone()).or_default();
         obj.change(&turn.changes);
         obj.changed((obj.version.0 + 1, turn.activation), self.log_time, ttl);
+        obj.note_false(&turn.still_waiting);
         self.name(object);
         self.change_entries(object, &turn.collections);
         self.drop_unbound(object);
