@@ -733,11 +733,16 @@ pub struct Signal {
 }
 
 impl Signal {
+    /// Creates the signal that completes an awakeable.
+    ///
+    /// An id with a reserved number yields no signal, so it is unknown like any other wrong id. Those signals need no token,
+    /// and the sender of an id could otherwise cancel any invocation.
     #[must_use]
     pub fn completing(awakeable: AwakeableId, result: Option<SignalResult>) -> Self {
+        let is_awakeable = awakeable.signal >= AwakeableId::FIRST_SIGNAL;
         Self {
             target: Bytes::copy_from_slice(&awakeable.invocation.to_bytes()),
-            signal: Some(SignalId::Index(awakeable.signal)),
+            signal: is_awakeable.then_some(SignalId::Index(awakeable.signal)),
             result,
             awakeable_token: Some(awakeable.token_bytes()),
         }

@@ -584,7 +584,6 @@ impl serde::Serialize for AwakeableId {
 impl<'de> serde::Deserialize<'de> for AwakeableId {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let id: Self = String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)?;
-        // A reserved signal needs no token, so a client's argument could otherwise cancel any invocation.
         if id.signal < Self::FIRST_SIGNAL {
             return Err(serde::de::Error::custom("the id names a reserved signal instead of an awakeable"));
         }

@@ -48,6 +48,9 @@ pub const EARLY_PROMISE_EXPIRY: u8 = LEVEL_17;
 pub const TIMER_RULES: u8 = LEVEL_17;
 /// A turn can complete [awakeables](crate::command::Turn::awakeables). The previous release would drop them.
 pub const TURN_AWAKEABLES: u8 = LEVEL_17;
+/// A flow that completes an awakeable id with a reserved number sends no signal. The previous release would send that
+/// signal, such as a cancellation.
+pub const RESERVED_SIGNALS: u8 = LEVEL_17;
 /// The result of a transaction keeps the white space after the value of every part.
 pub const SPACED_RESULTS: u8 = LEVEL_17;
 /// A command's timers, expiries and wake-ups end at [`crate::limits::SCANNED_BYTES_PER_COMMAND_SOFT_MAX`].

@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use abide::prelude::*;
 use abide::testing::World;
 use abide::{Config, Server};
+use abide_model::protocol::SIGNAL_CANCEL;
 
 use crate::{SECOND, assert_fails};
 
@@ -51,6 +52,35 @@ async fn repeated_webhook_succeeds_after_its_flow_is_gone(world: World) {
         }
         world.advance(48 * 3_600 * SECOND).await;
     }
+}
+
+/// Completes the ids that its clients send.
+#[service]
+struct HookRelay;
+
+#[handlers]
+impl HookRelay {
+    async fn resolve(&self, cx: &mut Flow, hook: String) -> Result<(), Terminal> {
+        cx.resolve_awakeable(hook.parse().unwrap(), &())
+    }
+}
+
+#[abide::test(bind(Payment, HookRelay))]
+async fn id_with_the_number_of_a_cancellation_cancels_nothing(world: World) {
+    let client = world.client();
+    let sent = client.object::<Payment>("a").collect().send().await.unwrap();
+    world.advance(SECOND).await;
+
+    let forged = AwakeableId { invocation: sent.id, token: None, signal: SIGNAL_CANCEL };
+    client.service::<HookRelay>().resolve(forged.to_string()).await.unwrap();
+    client.awakeable(forged).resolve(&()).await.unwrap();
+    client.awakeable(forged).reject("stop").await.unwrap();
+    world.advance(SECOND).await;
+
+    let [amount, ping]: [String; 2] = world.state::<Payment>("a").hooks.try_into().unwrap();
+    client.awakeable(amount.parse().unwrap()).resolve(&7).await.unwrap();
+    client.awakeable(ping.parse().unwrap()).resolve(&()).await.unwrap();
+    assert_eq!(client.invocation(sent.id).attach::<u32>().await.unwrap(), 7);
 }
 
 fn resolve(ingress: SocketAddr, id: &str, body: &str) -> String {

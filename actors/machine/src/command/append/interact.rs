@@ -2,8 +2,9 @@
 
 use abide_model::command::{Attach, Control, OutboxBody, Signal, Sink, Verb};
 use abide_model::id::{AwakeableId, InvocationId};
+use abide_model::level;
 use abide_model::protocol::{
-    AwakeableResult, Code, CompleteAwakeable, InvocationTarget, RawMessage, SendSignal, SignalResult,
+    AwakeableResult, Code, CompleteAwakeable, InvocationTarget, RawMessage, SendSignal, SignalId, SignalResult,
 };
 use bytes::Bytes;
 
@@ -53,7 +54,11 @@ pub(super) fn complete_awakeable(txn: &mut Txn<'_>, attempt: &mut AppendingAttem
     });
     let token = if id.token.is_some() { id.token_bytes() } else { completion.awakeable_token };
     let awakeable_token = txn.has_level(history::AWAKEABLE_TOKENS).then_some(token);
-    route::send(txn, OutboxBody::Signal(Signal { awakeable_token, ..Signal::completing(id, result) }))?;
+    let mut signal = Signal { awakeable_token, ..Signal::completing(id, result) };
+    if !txn.has_level(level::RESERVED_SIGNALS) {
+        signal.signal = Some(SignalId::Index(id.signal));
+    }
+    route::send(txn, OutboxBody::Signal(signal))?;
     Ok(Ok(AppendStep::Continue))
 }
 

@@ -1,8 +1,9 @@
+use abide_model::codec::LEVEL_17;
 use abide_model::command::{Attach, FlowMessage, Invoke, OutboxBody, Signal, Sink};
 use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::protocol::{
     AwakeableResult, Code, CompleteAwakeable, Failure, InvocationTarget, NotificationId, NotificationResult,
-    SendSignal, SignalId, SignalResult, Value, Void,
+    SIGNAL_CANCEL, SendSignal, SignalId, SignalResult, Value, Void,
 };
 use abide_model::table::Outbox;
 use bytes::Bytes;
@@ -110,6 +111,20 @@ fn padded_awakeable_id_completes_from_level_10() {
             assert_eq!(world.row(id(2)).journal_len == 2, completes, "{completion:?} at level {level}");
             assert_eq!(world.status(flow) == "running", completes);
         }
+    }
+}
+
+#[test]
+fn awakeable_id_of_a_cancellation_is_unknown_from_level_17() {
+    for (level, cancels) in [(LEVEL_16, true), (LEVEL_17, false)] {
+        let (mut world, flow) = waiting();
+        world.machine.set_version(level);
+        world.apply(invoked(Invoke { awakeable_token: vec![1; 16].into(), ..invoke(2, plain_flow()) }));
+        let forged = AwakeableId { invocation: id(2), token: None, signal: SIGNAL_CANCEL };
+        let completion = CompleteAwakeable { awakeable_id: forged.to_string(), ..CompleteAwakeable::default() };
+        world.append(flow, vec![message(Code::COMPLETE_AWAKEABLE, &completion)]);
+        assert_eq!(world.codes(id(2)) != [Code::INPUT], cancels, "at level {level}");
+        assert_eq!(world.status(flow), "running");
     }
 }
 
