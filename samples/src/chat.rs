@@ -1,4 +1,6 @@
 //! A chat built from many small objects. A room stores its members and all its messages. Each member has an inbox.
+//!
+//! Presence shows who is online and who is typing. Neither is stored.
 
 pub mod program;
 mod web;
@@ -7,6 +9,7 @@ use std::collections::BTreeSet;
 
 use abide::prelude::*;
 use abide::{Log, Server, ServerBuilder};
+use schemars::JsonSchema;
 
 const MEMBERS_MAX: usize = 500;
 /// Maximum messages in an inbox, and in the result of `said`.
@@ -40,6 +43,12 @@ pub struct Message {
 pub struct Say {
     pub from: String,
     pub text: String,
+}
+
+/// The value that a page shares with the other pages of its room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Activity {
+    pub is_typing: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, HandlerError)]
@@ -99,6 +108,16 @@ impl Room {
     /// Returns the members' names. The web page watches this handler.
     fn members(&self, _cx: &Read) -> BTreeSet<String> {
         self.members.clone()
+    }
+
+    /// Admits the page of a member, and shows its name to the others. It runs again after each commit, so `leave` also
+    /// ends the presence. With a login, the name would come from `cx.caller()`.
+    #[handler(presence = Activity)]
+    fn online(&self, _cx: &Read, name: String) -> Result<String, RoomError> {
+        if !self.members.contains(&name) {
+            return Err(RoomError::NotAMember(name));
+        }
+        Ok(name)
     }
 }
 

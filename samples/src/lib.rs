@@ -11,3 +11,4 @@ pub mod reports;
 pub mod signup;
 pub mod tour;
 pub mod trouble;
+mod typescript;

@@ -1,13 +1,16 @@
 //! Tests of the chat sample.
 
 use abide::Server;
+use abide::client::PresenceRoom;
 use abide::prelude::*;
 use abide::testing::World;
-use samples::chat::{Inbox, Message, Room, RoomError, Say, server};
+use samples::chat::{Activity, Inbox, Message, Room, RoomError, Say, server};
 
 use crate::common;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const IDLE: Activity = Activity { is_typing: false };
+const TYPING: Activity = Activity { is_typing: true };
 
 fn say(from: &str, text: &str) -> Say {
     Say { from: from.to_owned(), text: text.to_owned() }
@@ -29,6 +32,22 @@ fn numbers(messages: Vec<Message>) -> Vec<u64> {
 
 async fn read(client: &Client, name: &str) -> Vec<String> {
     lines(client.object::<Inbox>(name).read().await.unwrap())
+}
+
+/// Waits until a page lists exactly these names and activities, in any order.
+async fn lists(page: &mut PresenceRoom<String, Activity, RoomError>, expected: &[(&str, Activity)]) {
+    let matches = async {
+        loop {
+            let members = page.next().await.unwrap().unwrap();
+            let mut seen: Vec<_> = members.iter().map(|member| (member.info.as_str(), member.value.unwrap())).collect();
+            seen.sort_by_key(|(name, _)| *name);
+            if seen == expected {
+                return;
+            }
+        }
+    };
+    let outcome = tokio::time::timeout(Duration::from_secs(60), matches).await;
+    assert!(outcome.is_ok(), "the page never lists {expected:?}");
 }
 
 #[abide::test(world = server().into_world(), crash_at_every_commit)]
@@ -160,6 +179,46 @@ async fn members_watch_reports_joins_and_leaves_only(world: World) {
     assert!(during_talk.is_err(), "{during_talk:?}");
     lobby.leave("ada".to_owned()).await.unwrap();
     assert!(next().await.is_empty());
+}
+
+#[abide::test(world = server().into_world())]
+async fn online_page_sees_another_come_type_and_close(world: World) {
+    let client = world.client();
+    join(&client, &["ada", "bob", "cyd"]).await;
+    let lobby = client.object::<Room>("lobby");
+    let mut ada = lobby.online("ada".to_owned()).join(IDLE).await.unwrap();
+    lists(&mut ada, &[("ada", IDLE)]).await;
+
+    let bob = lobby.online("bob".to_owned()).join(IDLE).await.unwrap();
+    lists(&mut ada, &[("ada", IDLE), ("bob", IDLE)]).await;
+    bob.set(&TYPING).unwrap();
+    lists(&mut ada, &[("ada", IDLE), ("bob", TYPING)]).await;
+
+    // A closed page ends the presence, and not the membership.
+    drop(bob);
+    lists(&mut ada, &[("ada", IDLE)]).await;
+    assert_eq!(lobby.members().await.unwrap().len(), 3);
+}
+
+#[abide::test(world = server().into_world())]
+async fn online_for_a_stranger_or_after_leaving_is_refused(world: World) {
+    let client = world.client();
+    join(&client, &["ada", "bob"]).await;
+    let lobby = client.object::<Room>("lobby");
+    assert_eq!(lobby.online("eve".to_owned()).join(IDLE).await.unwrap_err().code(), 403);
+
+    let mut ada = lobby.online("ada".to_owned()).join(IDLE).await.unwrap();
+    let mut bob = lobby.online("bob".to_owned()).join(IDLE).await.unwrap();
+    lists(&mut ada, &[("ada", IDLE), ("bob", IDLE)]).await;
+    lobby.leave("bob".to_owned()).await.unwrap();
+    lists(&mut ada, &[("ada", IDLE)]).await;
+
+    let refusal = loop {
+        if let Err(refusal) = bob.next().await.unwrap() {
+            break refusal;
+        }
+    };
+    assert_eq!(refusal.code(), 403);
 }
 
 /// A room as earlier releases store it: its last 100 messages in a list.

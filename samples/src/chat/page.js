@@ -1,15 +1,19 @@
-// The chat page. It follows a room with a stream and a watch, and changes it with idempotent calls.
+// The chat page. It follows a room with a stream, a watch and presence, and changes it with calls.
 
+import { AbideError, Client, InvocationError } from "/abide/index.js";
+
+/** @import { Member, Room } from "/abide/index.js" */
 /** @typedef {{ room: string, number: number, from: string, text: string }} Message */
+/** @typedef {Member<string, { is_typing: boolean }>} Presence */
 
 const RETRY_MS = 1000;
-const REQUEST_TIMEOUT_MS = 10_000;
+/** A person counts as typing for this long after a key. */
+const TYPING_MS = 4000;
 /** Maximum messages that wait to be sent. */
 const OUTBOX_MAX = 100;
 /** The history follows new messages while it is scrolled to within this many pixels of its end. */
 const FOLLOW_PX = 60;
-/** The offset of a stream's oldest entry. */
-const OLDEST = "-1";
+const NAME_LIST = new Intl.ListFormat("en");
 
 /**
  * @template {HTMLElement} T
@@ -24,6 +28,7 @@ function find(id, type) {
 }
 
 const joinForm = find("join", HTMLFormElement);
+const joinButton = find("enter", HTMLButtonElement);
 const nameInput = find("name", HTMLInputElement);
 const roomInput = find("room", HTMLInputElement);
 const textInput = find("text", HTMLInputElement);
@@ -35,15 +40,32 @@ const messageList = find("messages", HTMLElement);
 /** The joined room and the member's name. Both are empty before joining. */
 let room = "";
 let member = "";
-/** The position after the last shown message. */
-let offset = OLDEST;
-/** The open connections by handler. @type {Map<string, EventSource>} */
-const sources = new Map();
+/** The position after the last shown message. @type {string | undefined} */
+let offset;
+/** The names of all members, whether they are online or not. @type {string[]} */
+let names = [];
+/** The pages that show the room now. @type {Presence[]} */
+let presences = [];
+/** This page among them. @type {Room<unknown, unknown> | undefined} */
+let presence;
+/** @type {ReturnType<typeof setTimeout> | undefined} */
+let typingTimer;
+/** Ends the stream, the watch and the presence. */
+let connection = new AbortController();
+let isLive = false;
 /** Unacknowledged texts, oldest first. @type {string[]} */
 const outbox = [];
 
-/** @param {string} path */
-const url = (path) => `/Room/${encodeURIComponent(room)}/${path}`;
+const client = new Client({
+  // A message waits for a stopped node as long as the page is open.
+  attempts: Infinity,
+  onConnection(state) {
+    isLive = state === "live";
+    showStatus();
+  },
+});
+
+const target = () => client.object("Room", room);
 const pause = () => new Promise((resolve) => setTimeout(resolve, RETRY_MS));
 
 /**
@@ -58,7 +80,6 @@ function element(tag, ...content) {
 }
 
 function showStatus() {
-  const isLive = sources.get("history")?.readyState === EventSource.OPEN;
   statusLabel.classList.toggle("live", isLive);
   statusLabel.textContent = (isLive ? "Live" : "Connecting") + (outbox.length > 0 ? `, sending ${outbox.length}` : "");
 }
@@ -75,90 +96,109 @@ function showMessages(messages) {
   if (follows) scroller.scrollTop = scroller.scrollHeight;
 }
 
+/** A person has one presence for each tab, and briefly two after a reload. The page shows each name once. */
+function showPeople() {
+  const online = new Set(presences.map(({ info }) => info));
+  const items = names.map((name) => {
+    const item = element("li", name);
+    item.classList.toggle("online", online.has(name));
+    item.title = online.has(name) ? "Online" : "Away";
+    return item;
+  });
+  find("members", HTMLElement).replaceChildren(...items);
+
+  // Another client may send any JSON as its value.
+  const typing = new Set(presences.filter(({ value }) => value?.is_typing === true).map(({ info }) => info));
+  typing.delete(member);
+  const verb = typing.size === 1 ? "is" : "are";
+  find("typing", HTMLElement).textContent = typing.size > 0 ? `${NAME_LIST.format(typing)} ${verb} typing…` : "";
+}
+
+/** @param {unknown} error */
+function showError(error) {
+  errorLabel.textContent = error instanceof Error ? error.message : String(error);
+}
+
 /**
- * Calls a handler until the node accepts or refuses it. All tries share one idempotency key, so the handler runs once.
+ * Calls a handler until the node accepts or refuses it. The client's retries run the handler once.
  * @param {string} handler
  * @param {unknown} argument
  * @returns {Promise<boolean>} Whether the call succeeded. The page shows the reason of a refusal.
  */
 async function call(handler, argument) {
-  // `crypto.randomUUID` is missing on plain HTTP outside of loopback.
-  const key = crypto.getRandomValues(new Uint32Array(4)).join("-");
-  const request = { method: "POST", headers: { "content-type": "application/json", "idempotency-key": key } };
-  for (;;) {
-    try {
-      const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
-      const response = await fetch(url(handler), { ...request, body: JSON.stringify(argument), signal });
-      if (response.ok) return true;
-      // A handler's own error is stored under the key, so a retry would only repeat it.
-      const failure = await response.json().catch(() => ({}));
-      if (failure.source === "invocation" || (response.status < 500 && ![408, 429].includes(response.status))) {
-        errorLabel.textContent = failure.message ?? `The node answered ${response.status}.`;
-        return false;
-      }
-    } catch {
-      // The outcome is unknown.
-    }
-    errorLabel.textContent = "The node does not answer. Retrying…";
-    await pause();
-    errorLabel.textContent = "";
+  try {
+    await target().call(handler, argument);
+    return true;
+  } catch (error) {
+    showError(error);
+    return false;
   }
 }
 
-/**
- * Opens an event source. The browser reconnects after a broken connection, but gives up after a status other than 200.
- * @param {string} handler
- * @param {string} query
- * @param {() => unknown} reopen Runs a moment after the browser has given up.
- */
-function open(handler, query, reopen) {
-  sources.get(handler)?.close();
-  const source = new EventSource(url(handler + query));
-  sources.set(handler, source);
-  source.addEventListener("open", showStatus);
-  source.addEventListener("error", async () => {
-    showStatus();
-    if (source.readyState !== EventSource.CLOSED) return;
-    await pause();
-    if (sources.get(handler) === source) reopen();
-  });
-  return source;
-}
-
-function followHistory() {
-  const source = open("history", `?offset=${offset}&live=sse`, async () => {
-    // `EventSource` hides the status. 410 means that the room's log was replaced, for example with the data folder.
-    const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
-    const response = await fetch(url(`history?offset=${offset}`), { signal }).catch(() => null);
-    if (sources.get("history") !== source) return;
-    if (response?.status === 410) {
-      offset = OLDEST;
+/** @param {AbortSignal} signal */
+async function followHistory(signal) {
+  while (!signal.aborted) {
+    try {
+      for await (const batch of target().stream("history", { offset, signal })) {
+        offset = batch.offset;
+        showMessages(/** @type {Message[]} */ (batch.entries));
+      }
+      return;
+    } catch (error) {
+      // 410 means that the room's log was replaced, for example with the data folder.
+      if (!(error instanceof AbideError && error.status === 410)) throw error;
+      offset = undefined;
       messageList.replaceChildren();
     }
-    followHistory();
-  });
-  source.addEventListener("data", (event) => {
-    offset = event.lastEventId;
-    showMessages(JSON.parse(event.data));
-  });
+  }
 }
 
-function watchMembers() {
-  open("members", "", watchMembers).addEventListener("message", (event) => {
-    /** @type {string[]} */
-    const names = JSON.parse(event.data);
-    find("members", HTMLElement).replaceChildren(...names.map((name) => element("li", name)));
-  });
+/** @param {AbortSignal} signal */
+async function watchMembers(signal) {
+  for await (const { value, error } of target().watch("members", undefined, { signal })) {
+    if (error) showError(error);
+    else names = /** @type {string[]} */ (value);
+    showPeople();
+  }
 }
 
-/** Connects only a visible page, because all tabs share six HTTP/1.1 connections per origin. */
+/** @param {AbortSignal} signal */
+async function stayOnline(signal) {
+  while (!signal.aborted) {
+    presence = target().join("online", { is_typing: false }, { argument: member, signal });
+    try {
+      for await (const members of presence) {
+        presences = /** @type {Presence[]} */ (members);
+        showPeople();
+      }
+      return;
+    } catch (error) {
+      // The person has left the room, for example in another tab.
+      if (!(error instanceof InvocationError)) throw error;
+      presences = [];
+      showPeople();
+    }
+
+    // That tab may join again.
+    do await pause();
+    while (!names.includes(member) && !signal.aborted);
+  }
+}
+
+/** @param {boolean} isTyping */
+function reportTyping(isTyping) {
+  presence?.set({ is_typing: isTyping });
+  clearTimeout(typingTimer);
+  if (isTyping) typingTimer = setTimeout(() => reportTyping(false), TYPING_MS);
+}
+
+/** Connects only a visible page, because all tabs share six HTTP/1.1 connections per origin. A hidden one is away. */
 function connect() {
-  for (const source of sources.values()) source.close();
-  sources.clear();
+  connection.abort();
   if (!member || document.hidden) return;
-  followHistory();
-  watchMembers();
-  showStatus();
+
+  connection = new AbortController();
+  for (const follow of [followHistory, watchMembers, stayOnline]) follow(connection.signal).catch(showError);
 }
 
 /** Sends one message at a time, so that retries cannot reorder them. */
@@ -177,8 +217,10 @@ joinForm.addEventListener("submit", async (event) => {
   room = roomInput.value;
   errorLabel.textContent = "";
   joinForm.inert = true;
+  joinButton.textContent = "Joining…";
   const isMember = await call("join", name);
   joinForm.inert = false;
+  joinButton.textContent = "Join";
   if (!isMember) return;
   member = name;
   sessionStorage.setItem("member", member);
@@ -197,10 +239,13 @@ find("say", HTMLFormElement).addEventListener("submit", (event) => {
   if (isFull) return;
   outbox.push(textInput.value);
   textInput.value = "";
+  reportTyping(false);
   scroller.scrollTop = scroller.scrollHeight;
   showStatus();
   if (outbox.length === 1) drainOutbox();
 });
+
+textInput.addEventListener("input", () => reportTyping(textInput.value !== ""));
 
 find("leave", HTMLElement).addEventListener("click", async () => {
   if (!(await call("leave", member))) return;

@@ -9,15 +9,21 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::routing::{MethodRouter, get};
 use axum::serve::ListenerExt as _;
 
+use crate::typescript::CLIENT_SCRIPTS;
+
 const DEFAULT_PORT: u16 = 3000;
 /// The page may load only its own files, and other sites may not frame it.
 const POLICY: &str = "default-src 'self'; img-src data:; frame-ancestors 'none'";
 
 pub(super) fn pages() -> Router {
-    Router::new()
+    let mut router = Router::new()
         .route("/", file("text/html; charset=utf-8", include_str!("page.html")))
         .route("/page.css", file("text/css; charset=utf-8", include_str!("page.css")))
-        .route("/page.js", file("text/javascript; charset=utf-8", include_str!("page.js")))
+        .route("/page.js", file("text/javascript; charset=utf-8", include_str!("page.js")));
+    for &(path, script) in CLIENT_SCRIPTS {
+        router = router.route(path, file("text/javascript; charset=utf-8", script));
+    }
+    router
 }
 
 fn file(content_type: &'static str, text: &'static str) -> MethodRouter {

@@ -8,30 +8,18 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::routing::{MethodRouter, get, post};
 
 use super::sign_in::sign_in;
+use crate::typescript::CLIENT_SCRIPTS;
 
 /// The page may load only its own files, and other sites may not frame it.
 const POLICY: &str = "default-src 'self'; img-src data:; frame-ancestors 'none'";
 
-/// The scripts by path. An application with a bundler would install `@abide/client` instead.
+/// The page's scripts by path.
 const SCRIPTS: &[(&str, &str)] = &[
     ("/page/main.js", include_str!("page/main.js")),
     ("/page/conversation.js", include_str!("page/conversation.js")),
     ("/page/dom.js", include_str!("page/dom.js")),
     ("/page/list.js", include_str!("page/list.js")),
     ("/page/session.js", include_str!("page/session.js")),
-    ("/abide/index.js", include_str!("../../../sdk/typescript/src/index.js")),
-    ("/abide/batch.js", include_str!("../../../sdk/typescript/src/batch.js")),
-    ("/abide/client.js", include_str!("../../../sdk/typescript/src/client.js")),
-    ("/abide/errors.js", include_str!("../../../sdk/typescript/src/errors.js")),
-    ("/abide/events.js", include_str!("../../../sdk/typescript/src/events.js")),
-    ("/abide/feeds.js", include_str!("../../../sdk/typescript/src/feeds.js")),
-    ("/abide/http.js", include_str!("../../../sdk/typescript/src/http.js")),
-    ("/abide/json.js", include_str!("../../../sdk/typescript/src/json.js")),
-    ("/abide/live.js", include_str!("../../../sdk/typescript/src/live.js")),
-    ("/abide/presence.js", include_str!("../../../sdk/typescript/src/presence.js")),
-    ("/abide/query.js", include_str!("../../../sdk/typescript/src/query.js")),
-    ("/abide/slots.js", include_str!("../../../sdk/typescript/src/slots.js")),
-    ("/abide/url.js", include_str!("../../../sdk/typescript/src/url.js")),
 ];
 
 pub(super) fn router() -> Router {
@@ -39,7 +27,7 @@ pub(super) fn router() -> Router {
         .route("/", file("text/html; charset=utf-8", include_str!("page/index.html")))
         .route("/page/style.css", file("text/css; charset=utf-8", include_str!("page/style.css")))
         .route("/demo/sign-in", post(|body: Bytes| ready(sign_in(&body))));
-    for &(path, script) in SCRIPTS {
+    for &(path, script) in SCRIPTS.iter().chain(CLIENT_SCRIPTS) {
         router = router.route(path, file("text/javascript; charset=utf-8", script));
     }
     router

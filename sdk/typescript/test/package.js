@@ -1,4 +1,4 @@
-// Tests the packed package as a user would, against the `tour` sample and the `bank` sample beside it:
+// Tests the packed package as a user would, against the `tour` sample and the samples `bank` and `chat` beside it:
 // node test/package.js PATH_OF_TOUR
 
 import assert from "node:assert/strict";
@@ -39,6 +39,8 @@ test("packed_package_in_an_empty_project", { timeout: TIMEOUT_MS }, async (t) =>
   t.after(tour.stop);
   const bank = await startSample(resolve(process.argv[2], "../bank"), join(project, "bank-data"));
   t.after(bank.stop);
+  const chat = await startSample(resolve(process.argv[2], "../chat"), join(project, "chat-data"));
+  t.after(chat.stop);
   t.after(() => rm(project, { recursive: true }));
   const tarball = await run(PACKAGE, "npm", "pack", "--silent", "--pack-destination", project);
   await writeFile(join(project, "package.json"), '{"type":"module"}');
@@ -64,22 +66,23 @@ test("packed_package_in_an_empty_project", { timeout: TIMEOUT_MS }, async (t) =>
   });
 
   await t.test("program_on_generated_types_compiles_and_runs", async () => {
-    const services = { Account: bank, Bakery: tour, Kitchen: tour, Printer: tour, Recipe: tour };
+    const services = { Account: bank, Bakery: tour, Kitchen: tour, Printer: tour, Recipe: tour, Room: chat };
     for (const [service, sample] of Object.entries(services)) {
       const types = await openapiTS(new URL(`${sample.admin}/services/${service}/openapi`), {
         defaultNonNullable: false,
       });
       await writeFile(join(project, `${service}.d.ts`), astToString(types));
     }
-    const sources = ["bank.ts", "main.ts", "page.tsx", "types.ts"];
+    const sources = ["bank.ts", "chat.ts", "main.ts", "page.tsx", "types.ts"];
     for (const name of sources) {
       const source = await readFile(join(PACKAGE, "test/consumer", name), "utf8");
-      const { ingress } = name === "bank.ts" ? bank : tour;
+      const { ingress } = { "bank.ts": bank, "chat.ts": chat }[name] ?? tour;
       await writeFile(join(project, name), source.replace("http://localhost:8080", ingress));
     }
     const options = ["--strict", "--target", "es2024", "--module", "nodenext", "--jsx", "preserve", "--skipDefaultLibCheck"];
     await run(project, join(PACKAGE, "node_modules/.bin/tsc"), ...options, ...sources);
     assert.equal(await run(project, process.execPath, "main.js"), EXPECTED_OUTPUT);
     assert.equal(await run(project, process.execPath, "bank.js"), EXPECTED_BANK_OUTPUT);
+    assert.equal(await run(project, process.execPath, "chat.js"), "ada true\nbob is typing\n403\n");
   });
 });

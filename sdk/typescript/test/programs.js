@@ -28,7 +28,7 @@ export function run(cwd, program, ...args) {
  */
 export async function startSample(program, folder) {
   const addresses = ["INGRESS", "ADMIN", "PEER"].map((listener) => [`ABIDE_${listener}__ADDR`, "127.0.0.1:0"]);
-  const env = { ...process.env, ...Object.fromEntries(addresses) };
+  const env = { ...process.env, ...Object.fromEntries(addresses), CHAT_PAGE: "127.0.0.1:0" };
   const child = spawn(program, ["--data", folder], { env, stdio: ["ignore", "pipe", "inherit"] });
   const exited = once(child, "exit");
   const stop = async () => {

@@ -21,10 +21,11 @@ const TALK: &str = "
         document.getElementById('say').requestSubmit();
     }, 30);";
 
-/// Drops the response to the next call after the node has executed it.
+/// Drops the response to the next message after the node has executed it.
 const LOSE_RESPONSE: &str = "
     const send = window.fetch;
     window.fetch = async (...request) => {
+        if (!request[0].endsWith('/say')) return send(...request);
         window.fetch = send;
         await send(...request);
         throw new TypeError('lost');
@@ -68,10 +69,31 @@ async fn shows(tab: &Browser, expected: &[Line]) {
     .await;
 }
 
-async fn shows_members(tab: &Browser, expected: Value) {
-    wait::until(&format!("the members are {expected}"), || async {
-        let names = tab.run("return [...document.querySelectorAll('#members li')].map(item => item.textContent)").await;
+async fn shows_names(tab: &Browser, selector: &str, expected: Value) {
+    let script = format!("return [...document.querySelectorAll('{selector}')].map(item => item.textContent)");
+    wait::until(&format!("`{selector}` has {expected}"), || async {
+        let names = tab.run(&script).await;
         if names == expected { Ok(()) } else { Err(names) }
+    })
+    .await;
+}
+
+async fn shows_members(tab: &Browser, expected: Value) {
+    shows_names(tab, "#members li", expected).await;
+}
+
+async fn shows_online(tab: &Browser, expected: Value) {
+    shows_names(tab, "#members li.online", expected).await;
+}
+
+/// Keeps the `writers` typing until `reader` shows `expected`, because a page reports typing only for seconds.
+async fn shows_typing(reader: &Browser, writers: &[&Browser], expected: &str) {
+    wait::until(&format!("the page says `{expected}`"), || async {
+        for writer in writers {
+            writer.write("", "text", "draft").await;
+        }
+        let line = reader.run("return document.getElementById('typing').textContent").await;
+        if line == expected { Ok(()) } else { Err(line) }
     })
     .await;
 }
@@ -133,7 +155,10 @@ async fn two_tabs_with_the_leader_killed_show_the_same_history() {
         assert_eq!(tab.run("return document.querySelectorAll('img, i, p b').length").await, 0);
     }
 
-    // The members' watch has survived the failover, and a new member sees the whole history.
+    // Presence and the members' watch have survived the failover, and a new member sees the whole history.
+    shows_typing(&ada, &[&bob], "<i>bob</i> is typing…").await;
+    shows_online(&ada, json!(["<i>bob</i>", "ada"])).await;
+    assert_eq!(ada.run("return document.querySelectorAll('i').length").await, 0);
     bob.click("", "Leave").await;
     shows_members(&ada, json!(["ada"])).await;
     bob.sees("Your name").await;
@@ -172,4 +197,33 @@ async fn tab_with_its_node_restarted_resumes_without_duplicates() {
     cluster.node(0).ingress.json("/Room/lobby/join", "ada").ok::<u64>().await;
     tab.click("", "Send").await;
     shows(&tab, &lines(&["refused"])).await;
+    shows_online(&tab, json!(["ada"])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn person_with_two_tabs_and_a_reload_shows_once_until_both_close() {
+    let browsers = (Browser::start().await, Browser::start().await, Browser::start().await);
+    let (Some(ada), Some(bob), Some(bob_again)) = browsers else { return };
+    let cluster = start(1).await;
+    for (tab, name) in [(&ada, "ada"), (&bob, "bob"), (&bob_again, "bob")] {
+        join(tab, &cluster, 0, name).await;
+    }
+    cluster.node(0).ingress.json("/Room/lobby/join", "cyd").ok::<u64>().await;
+    shows_members(&ada, json!(["ada", "bob", "cyd"])).await;
+    shows_online(&ada, json!(["ada", "bob"])).await;
+
+    // The page joins again by itself.
+    bob.open(bob.run("return location.href").await.as_str().unwrap()).await;
+    bob.sees("Live").await;
+    shows_typing(&ada, &[&bob, &bob_again], "bob is typing…").await;
+    shows_online(&ada, json!(["ada", "bob"])).await;
+    shows_typing(&bob, &[&ada, &bob_again], "ada is typing…").await;
+    ada.sees_no("typing").await;
+
+    bob.open("about:blank").await;
+    shows_typing(&ada, &[&bob_again], "bob is typing…").await;
+    bob_again.open("about:blank").await;
+    shows_online(&ada, json!(["ada"])).await;
+    shows_members(&ada, json!(["ada", "bob", "cyd"])).await;
+    ada.sees_no("typing").await;
 }
