@@ -344,16 +344,14 @@ fn run<P: Port>(
 ) -> Result<ServiceTurnEnd, AttemptFault> {
     let AppliedState { fields, entries, instance } = state;
     let mut instance = instance.map_or_else(|| turn::instantiate(service, fields, entries.as_ref()), Ok)?;
-    let ended = if service.is_keyed() {
-        turn::read(env, service, &instance, handler, request).map(|value| (value, Messages::default()))
+    let (outcome, messages) = if service.is_keyed() {
+        (turn::read(env, service, &instance, handler, request)?, Messages::default())
     } else {
-        turn::run(env, service, &mut instance, (fields, &mut None), handler, request)
-            .map(|done| (done.value, done.messages))
-    };
-    let (outcome, messages) = match ended {
-        Ok((value, messages)) => (Outcome::success(value), messages),
-        Err(TurnError::Failed(failure)) => (Outcome::failure(failure), Messages::default()),
-        Err(TurnError::Broken(fault)) => return Err(fault),
+        match turn::run(env, service, &mut instance, (fields, &mut None), handler, request) {
+            Ok(done) => (Outcome::success(done.value), done.messages),
+            Err(TurnError::Failed(failure)) => (Outcome::failure(failure), Messages::default()),
+            Err(TurnError::Broken(fault)) => return Err(fault),
+        }
     };
     Ok(ServiceTurnEnd { outcome: authorize::with_owner(service, handler, request, fields, outcome), messages })
 }

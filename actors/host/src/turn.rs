@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use abide_model::collection::{CollectionChange, CollectionId};
-use abide_model::command::{AwakeableCompletion, FieldChange, Invoke, Target};
+use abide_model::command::{Access, AwakeableCompletion, FieldChange, Invoke, Outcome, Target};
 use abide_model::effect::Work;
 use abide_model::erasure::Removal;
 use abide_model::error::TOO_LARGE;
@@ -38,6 +38,8 @@ pub(crate) struct TurnRequest<'a> {
     pub(crate) headers: &'a [Header],
     /// Whether the result may outlive the response, so that other callers can request it.
     pub(crate) may_be_stored: bool,
+    /// Whether this is a read without a record, such as the evaluation of a watch.
+    may_be_watched: bool,
     pub(crate) random_secret: u64,
 }
 
@@ -50,6 +52,7 @@ impl<'a> TurnRequest<'a> {
             input: &work.input,
             headers: &work.headers,
             may_be_stored: true,
+            may_be_watched: false,
             random_secret: work.random_secret,
         }
     }
@@ -58,6 +61,8 @@ impl<'a> TurnRequest<'a> {
         let key = invoke.target.as_ref().and_then(|target| target.key.as_deref());
         let may_be_stored =
             invoke.idempotency_key.is_some() || invoke.retention_ms > 0 || invoke.journal_retention_ms > 0;
+        let is_read = |target: &Target| target.access() == Access::Shared && target.part.is_none();
+        let may_be_watched = invoke.idempotency_key.is_none() && invoke.target.as_ref().is_some_and(is_read);
         Self {
             id,
             key,
@@ -65,6 +70,7 @@ impl<'a> TurnRequest<'a> {
             input: &invoke.input,
             headers: &invoke.headers,
             may_be_stored,
+            may_be_watched,
             random_secret: invoke.random_secret,
         }
     }
@@ -304,8 +310,14 @@ pub(crate) fn read<P: Port>(
     instance: &LoadedInstance,
     handler: usize,
     request: &TurnRequest<'_>,
-) -> Result<Bytes, TurnError> {
-    observed(env, request, || run_read(env, service, instance, handler, request))
+) -> Result<Outcome, AttemptFault> {
+    let cx = Read::new(start(env, request));
+    let outcome = match observed(env, request, || run_read(env, service, instance, handler, request, &cx)) {
+        Ok(value) => Outcome::success(value),
+        Err(TurnError::Failed(failure)) => Outcome::failure(failure),
+        Err(TurnError::Broken(fault)) => return Err(fault),
+    };
+    Ok(Outcome { depends_on_time: request.may_be_watched && cx.has_read_time(), ..outcome })
 }
 
 fn run_read<P: Port>(
@@ -314,10 +326,10 @@ fn run_read<P: Port>(
     instance: &LoadedInstance,
     handler: usize,
     request: &TurnRequest<'_>,
+    cx: &Read,
 ) -> Result<Bytes, TurnError> {
     let begun = Instant::now();
-    let cx = Read::new(start(env, request));
-    let ran = catch(|| instance.code.read(handler, &cx, request.input.clone()));
+    let ran = catch(|| instance.code.read(handler, cx, request.input.clone()));
     env.count_turn(service, handler, begun.elapsed());
     // This comes before a panic too, whose message may quote the header of another subscriber.
     if let Some(read) = cx.uncompared_read() {

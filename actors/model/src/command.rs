@@ -522,17 +522,30 @@ pub struct Outcome {
     /// Whether the failure is a flow's own wording of the cancellation that it received. Since level 16.
     #[prost(bool, tag = "71")]
     pub is_reworded_cancellation: bool,
+    /// Whether a read handler has read the time, so that a watch must repeat it. Never set in a stored result.
+    #[prost(bool, tag = "72")]
+    pub depends_on_time: bool,
 }
 
 impl Outcome {
     #[must_use]
     pub fn success(value: Bytes) -> Self {
-        Self { kind: Some(OutcomeKind::Success(value)), owner: None, is_reworded_cancellation: false }
+        Self {
+            kind: Some(OutcomeKind::Success(value)),
+            owner: None,
+            is_reworded_cancellation: false,
+            depends_on_time: false,
+        }
     }
 
     #[must_use]
     pub fn failure(failure: Failure) -> Self {
-        Self { kind: Some(OutcomeKind::Failure(failure)), owner: None, is_reworded_cancellation: false }
+        Self {
+            kind: Some(OutcomeKind::Failure(failure)),
+            owner: None,
+            is_reworded_cancellation: false,
+            depends_on_time: false,
+        }
     }
 
     #[must_use]

@@ -2,6 +2,7 @@
 
 use std::cell::{RefCell, RefMut};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use abide_model::command::{AwakeableCompletion, Signal};
 use abide_model::erasure::{KeySelection, Removal};
@@ -307,6 +308,7 @@ impl Turn {
 pub struct Read {
     start: TurnStart,
     uncompared_read: OnceLock<HeaderRead>,
+    has_read_time: AtomicBool,
 }
 
 impl Read {
@@ -314,7 +316,7 @@ impl Read {
     #[doc(hidden)]
     #[must_use]
     pub fn new(start: TurnStart) -> Self {
-        Self { start, uncompared_read: OnceLock::new() }
+        Self { start, uncompared_read: OnceLock::new(), has_read_time: AtomicBool::new(false) }
     }
 
     /// Returns the key of this object.
@@ -335,10 +337,18 @@ impl Read {
         self.key()
     }
 
-    /// Current time.
+    /// Returns the current time. A watch repeats a handler that calls this once a second, so that its result stays current.
     #[must_use]
     pub fn now(&self) -> Millis {
+        self.has_read_time.store(true, Ordering::Relaxed);
         self.start.now
+    }
+
+    /// Returns whether the handler has called [`Read::now`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_read_time(&self) -> bool {
+        self.has_read_time.load(Ordering::Relaxed)
     }
 
     /// Like [`Turn::caller`].

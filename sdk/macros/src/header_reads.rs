@@ -31,6 +31,7 @@ const HEADERLESS: &[&str] = &[
     "erase_prefix",
     "find",
     "has_claim",
+    "has_read_time",
     "id",
     "into_sends",
     "invocation",

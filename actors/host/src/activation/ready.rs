@@ -230,11 +230,7 @@ impl Ready {
         request: &TurnRequest<'_>,
     ) -> Result<Outcome, AttemptFault> {
         let instance = self.take_instance(service)?;
-        let outcome = match turn::read(env, service, &instance, handler, request) {
-            Ok(value) => Outcome::success(value),
-            Err(TurnError::Failed(failure)) => Outcome::failure(failure),
-            Err(TurnError::Broken(fault)) => return Err(fault),
-        };
+        let outcome = turn::read(env, service, &instance, handler, request)?;
         self.instance = Some(instance);
         Ok(authorize::with_owner(service, handler, request, &self.fields, outcome))
     }

@@ -13,6 +13,7 @@ mod evaluate;
 mod follow;
 mod memory;
 mod shared;
+mod timed;
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -40,6 +41,7 @@ use self::memory::ResultCache;
 pub(super) use self::memory::{CachedResult, within};
 use self::shared::Evaluated;
 pub(super) use self::shared::Evaluations;
+use self::timed::TimedResult;
 use super::read::PartitionReader;
 use super::route::{RequestRouter, is_read};
 use crate::cluster::ObjectSignal;
@@ -91,6 +93,8 @@ pub struct Subscription {
     received: Option<u64>,
     /// The hash of the last result for the current argument.
     last: Option<u128>,
+    /// Present if the last evaluation has read the time.
+    timed: Option<TimedResult>,
     window: Option<EvaluationWindow>,
     /// `None` for a native handler.
     deployed: Option<Box<DeployedWatch>>,
@@ -140,6 +144,7 @@ impl Watches {
             after: watched.tick(),
             received: None,
             last: None,
+            timed: None,
             window: None,
             deployed,
         })
@@ -250,7 +255,10 @@ impl Subscription {
             if let Some(deployed) = &mut self.deployed {
                 deployed.note_evaluation(result.is_unanswered);
             }
-            if self.last.replace(result.hash) != Some(result.hash) {
+            let is_changed = self.last.replace(result.hash) != Some(result.hash);
+            let equal = self.timed.filter(|_| !is_changed);
+            self.timed = result.timed_at.map(|evaluated_at| TimedResult::new(evaluated_at, equal));
+            if is_changed {
                 return Ok(Arc::unwrap_or_clone(outcome));
             }
         }
@@ -259,9 +267,18 @@ impl Subscription {
     /// Waits until an evaluation is due, and returns the time after which it must start.
     async fn next_due(&self) -> Result<u64, Refusal> {
         let signal = &self.watch.object().signal;
-        match &self.deployed {
-            Some(deployed) => Box::pin(deployed.next_due(&self.watch.watches, signal, self.after)).await,
-            None => Ok(signal.changed_after(self.after).await),
+        match (&self.deployed, self.timed) {
+            (Some(deployed), _) => Box::pin(deployed.next_due(&self.watch.watches, signal, self.after)).await,
+            (None, Some(timed)) => Box::pin(self.change_or_expiry(timed)).await,
+            (None, None) => Ok(signal.changed_after(self.after).await),
+        }
+    }
+
+    async fn change_or_expiry(&self, timed: TimedResult) -> Result<u64, Refusal> {
+        tokio::select! {
+            biased;
+            time = self.watch.object().signal.changed_after(self.after) => Ok(time),
+            expired = timed.expire(&self.watch.watches.router) => expired.map(|()| self.after),
         }
     }
 

@@ -1,5 +1,7 @@
 //! Watches through the typed client.
 
+mod time;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -10,7 +10,7 @@ use abide_model::limits::WATCHED_BYTES_MAX;
 use abide_model::protocol::Failure;
 use prost::Message as _;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{CachedResult, WatchedObject, Watches};
@@ -29,6 +29,8 @@ pub(super) struct WatchResult {
     pub(super) outcome: CachedResult<Outcome>,
     /// Whether `outcome` only reports that a deployment gave no result.
     pub(super) is_unanswered: bool,
+    /// The end of the evaluation, if its handler has read the time.
+    pub(super) timed_at: Option<Instant>,
 }
 
 impl Watches {
@@ -82,10 +84,12 @@ impl Watches {
         Err(Refusal::ShuttingDown)
     }
 
-    fn cache(&self, outcome: Outcome) -> WatchResult {
+    fn cache(&self, mut outcome: Outcome) -> WatchResult {
+        // The mark must not make equal results differ.
+        let timed_at = std::mem::take(&mut outcome.depends_on_time).then(Instant::now);
         let encoded = outcome.encode_to_vec();
         let outcome = self.results.insert(outcome, encoded.len());
-        WatchResult { hash: xxh3_128(&encoded), outcome, is_unanswered: false }
+        WatchResult { hash: xxh3_128(&encoded), outcome, is_unanswered: false, timed_at }
     }
 
     /// Returns `None` if the replica cannot answer, or may be older than an earlier result.
@@ -135,7 +139,10 @@ fn bounded(outcome: Outcome) -> Outcome {
         ..=WATCHED_BYTES_MAX => outcome,
         bytes => {
             let text = format!("the result has {bytes} bytes, more than the limit of {WATCHED_BYTES_MAX} for a watch");
-            Outcome::failure(Failure::coded(413, TOO_LARGE, text))
+            Outcome {
+                depends_on_time: outcome.depends_on_time,
+                ..Outcome::failure(Failure::coded(413, TOO_LARGE, text))
+            }
         }
     }
 }
