@@ -1,5 +1,7 @@
 //! Tests that an order either completes or is fully undone.
 
+mod upgrade;
+
 use std::path::Path;
 use std::time::Instant;
 
@@ -31,12 +33,11 @@ async fn status(client: &Client, order: &str) -> Status {
     client.object::<Order>(order).status().await.unwrap()
 }
 
-/// Waits until the order is paid and returns the warehouse ticket.
-async fn ticket(client: &Client, order: &str) -> String {
+async fn await_payment(client: &Client, order: &str) {
     let begun = Instant::now();
     loop {
         match status(client, order).await {
-            Status::Packing { ticket } => return ticket,
+            Status::Paid => return,
             other => assert!(begun.elapsed() < Duration::from_secs(60), "{other:?}"),
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -48,23 +49,12 @@ fn ended_with(error: CallError<AnyError>) -> CheckoutError {
     error.typed::<CheckoutError>().into()
 }
 
-/// Completes tickets from within the program.
+/// Cancels orders from within the program.
 #[service]
 struct Warehouse;
 
 #[handlers]
 impl Warehouse {
-    async fn packed(&self, cx: &mut Flow, ticket: String) -> Result<(), Terminal> {
-        let ticket = ticket.parse().map_err(|_| Terminal::new(400, "no ticket"))?;
-        cx.resolve_awakeable(ticket, &"parcel-7")
-    }
-
-    async fn lost(&self, cx: &mut Flow, ticket: String) -> Result<(), Terminal> {
-        let ticket = ticket.parse().map_err(|_| Terminal::new(400, "no ticket"))?;
-        cx.reject_awakeable(ticket, "the lamp fell off the shelf");
-        Ok(())
-    }
-
     async fn cancel(&self, cx: &mut Flow, invocation: String) -> Result<(), Terminal> {
         cx.cancel(invocation.parse().map_err(|_| Terminal::new(400, "no invocation"))?);
         Ok(())
@@ -85,14 +75,14 @@ async fn order_completes_across_restart() {
     let shop = start(dir.path()).await;
     let client = shop.client();
     let placed = client.object::<Order>("o-1").place(cart(&[("lamp", 2), ("chair", 1)])).send().await.unwrap();
-    let ticket = ticket(&client, "o-1").await;
+    await_payment(&client, "o-1").await;
     assert_eq!((levels(&client, "lamp").await, levels(&client, "chair").await), ((3, 2), (2, 1)));
     assert_eq!(book(dir.path()), ["charge o-1 4500"]);
     shop.stop().await;
 
     let shop = start(dir.path()).await;
     let client = shop.client();
-    client.service::<Warehouse>().packed(ticket).await.unwrap();
+    client.object::<Order>("o-1").ship("parcel-7".to_owned()).await.unwrap();
     let confirmation: Confirmation = client.invocation(placed.id).attach().await.unwrap();
     assert_eq!(confirmation, Confirmation { charged: 4_500, tracking: "parcel-7".to_owned() });
     assert_eq!(status(&client, "o-1").await, Status::Shipped { tracking: "parcel-7".to_owned() });
@@ -140,11 +130,11 @@ async fn packing_failure_refunds_the_order() {
     let shop = start(dir.path()).await;
     let client = shop.client();
     let placed = client.object::<Order>("o-4").place(cart(&[("lamp", 2)])).send().await.unwrap();
-    let ticket = ticket(&client, "o-4").await;
-    client.service::<Warehouse>().lost(ticket).await.unwrap();
+    await_payment(&client, "o-4").await;
+    let reason = "the lamp fell off the shelf".to_owned();
+    client.object::<Order>("o-4").withdraw(reason.clone()).await.unwrap();
     let failed = client.invocation(placed.id).attach::<Confirmation>().await.unwrap_err();
-    let lost = Terminal::new(500, "the lamp fell off the shelf");
-    assert_eq!(ended_with(failed), CheckoutError::Terminal(lost));
+    assert_eq!(ended_with(failed), CheckoutError::Withdrawn { reason });
     assert_eq!(levels(&client, "lamp").await, (5, 0));
     assert_eq!(book(dir.path()), ["charge o-4 4000", "refund o-4 4000"]);
     shop.stop().await;
@@ -156,7 +146,7 @@ async fn cancelled_order_is_undone() {
     let shop = start(dir.path()).await;
     let client = shop.client();
     let placed = client.object::<Order>("o-5").place(cart(&[("lamp", 2), ("chair", 2)])).send().await.unwrap();
-    ticket(&client, "o-5").await;
+    await_payment(&client, "o-5").await;
     client.service::<Warehouse>().cancel(placed.id.to_string()).await.unwrap();
     let cancelled = client.invocation(placed.id).attach::<Confirmation>().await.unwrap_err();
     assert_eq!(ended_with(cancelled), CheckoutError::Terminal(Terminal::cancelled()));
@@ -181,13 +171,10 @@ async fn open(world: &World, dir: &Path) -> Client {
     client
 }
 
-/// Runs an order until it waits for the warehouse, and returns the ticket.
-async fn packing(client: &Client, world: &World, order: &str) -> AwakeableId {
+/// Runs an order until it waits for the warehouse.
+async fn run_until_paid(client: &Client, world: &World, order: &str) {
     world.advance(Duration::from_secs(60)).await;
-    match status(client, order).await {
-        Status::Packing { ticket } => ticket.parse().unwrap(),
-        other => panic!("{other:?}"),
-    }
+    assert_eq!(status(client, order).await, Status::Paid);
 }
 
 #[test]
@@ -198,9 +185,9 @@ fn order_completes_despite_crashes() {
         async |world| {
             let client = open(&world, dir.path()).await;
             let placed = client.object::<Order>("o-1").place(cart(&[("lamp", 2), ("chair", 1)])).send().await.unwrap();
-            let ticket = packing(&client, &world, "o-1").await;
+            run_until_paid(&client, &world, "o-1").await;
             assert_eq!((levels(&client, "lamp").await, levels(&client, "chair").await), ((3, 2), (2, 1)));
-            world.resolve_awakeable(ticket, &"parcel-7").await.unwrap();
+            client.object::<Order>("o-1").ship("parcel-7".to_owned()).await.unwrap();
             let confirmation: Confirmation = client.invocation(placed.id).attach().await.unwrap();
             assert_eq!(confirmation, Confirmation { charged: 4_500, tracking: "parcel-7".to_owned() });
             world.advance(Duration::from_secs(60)).await;
@@ -218,12 +205,35 @@ fn cancelled_order_is_undone_despite_crashes() {
         async |world| {
             let client = open(&world, dir.path()).await;
             let placed = client.object::<Order>("o-2").place(cart(&[("lamp", 2), ("chair", 1)])).send().await.unwrap();
-            packing(&client, &world, "o-2").await;
+            run_until_paid(&client, &world, "o-2").await;
             client.invocation(placed.id).cancel().await.unwrap();
             let cancelled = client.invocation(placed.id).attach::<Confirmation>().await.unwrap_err();
             assert_eq!(ended_with(cancelled), CheckoutError::Terminal(Terminal::cancelled()));
             assert_eq!((levels(&client, "lamp").await, levels(&client, "chair").await), ((5, 0), (3, 0)));
             assert_eq!(book(dir.path()), ["charge o-2 4500", "refund o-2 4500"]);
+        },
+    );
+}
+
+#[test]
+fn order_that_is_shipped_and_withdrawn_follows_the_first_despite_crashes() {
+    let dir = tempfile::tempdir().unwrap();
+    crash_at_every_commit(
+        || shop(dir.path()),
+        async |world| {
+            let client = open(&world, dir.path()).await;
+            let [shipped, withdrawn] = ["o-1", "o-2"].map(|number| client.object::<Order>(number));
+            shipped.place(cart(&[("lamp", 1)])).send().await.unwrap();
+            shipped.ship("parcel-7".to_owned()).await.unwrap();
+            assert_eq!(shipped.withdraw("too dear".to_owned()).await.unwrap_err().code(), 409);
+
+            withdrawn.place(cart(&[("lamp", 1)])).send().await.unwrap();
+            withdrawn.withdraw("too dear".to_owned()).await.unwrap();
+            assert_eq!(withdrawn.ship("parcel-8".to_owned()).await.unwrap_err().code(), 409);
+
+            world.advance(Duration::from_secs(60)).await;
+            assert_eq!(levels(&client, "lamp").await, (4, 0));
+            assert_eq!(book(dir.path()), ["charge o-1 2000", "charge o-2 2000", "refund o-2 2000"]);
         },
     );
 }

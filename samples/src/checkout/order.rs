@@ -20,7 +20,9 @@ pub struct Order {
 pub enum Status {
     #[default]
     New,
-    /// The order is paid. The warehouse resolves `ticket` with a tracking number, or rejects it.
+    /// The order waits for `ship` or `withdraw`.
+    Paid,
+    /// Like `Paid`, for an order of the previous release. The warehouse resolves `ticket` with a tracking number, or rejects it.
     Packing {
         /// Id of an awakeable.
         ticket: String,
@@ -70,6 +72,10 @@ pub enum CheckoutError {
     #[error("the order could not be packed in time")]
     #[code(504)]
     NotPacked,
+    /// The customer or the warehouse has withdrawn the order.
+    #[error("{reason}")]
+    #[code(409)]
+    Withdrawn { reason: String },
     /// For example a cancellation or a declined payment (402).
     #[error(transparent)]
     Terminal(Terminal),
@@ -93,12 +99,13 @@ impl Order {
         }
         let result = match result {
             Ok(charged) => {
-                let (ticket, packed) = cx.awakeable::<String>();
-                self.status = Status::Packing { ticket: ticket.to_string() };
-                match cx.timeout(PACKING_TIME, packed).await {
-                    Ok(tracking) => tracking.map(|tracking| Confirmation { charged, tracking }).map_err(Into::into),
-                    Err(_elapsed) => Err(CheckoutError::NotPacked),
-                }
+                // An order that was already waiting during the upgrade must replay its earlier code.
+                let tracking = if cx.changed("ship in a turn") {
+                    self.await_shipment(cx).await
+                } else {
+                    self.await_ticket(cx).await
+                };
+                tracking.map(|tracking| Confirmation { charged, tracking })
             }
             Err(error) => Err(error),
         };
@@ -118,6 +125,48 @@ impl Order {
                 Err(error)
             }
         }
+    }
+
+    /// Waits for `ship` or `withdraw`, and returns the tracking number.
+    #[abide::helper]
+    async fn await_shipment(&mut self, cx: &Flow) -> Result<String, CheckoutError> {
+        self.status = Status::Paid;
+        // Other handlers run during this wait, and `self` is current afterwards.
+        let answer = cx.timeout(PACKING_TIME, cx.until(self, |order| order.status != Status::Paid)).await;
+        answer.map_err(|_elapsed| CheckoutError::NotPacked)??;
+
+        match &self.status {
+            Status::Shipped { tracking } => Ok(tracking.clone()),
+            Status::Undone { reason } => Err(CheckoutError::Withdrawn { reason: reason.clone() }),
+            other => Err(Terminal::new(500, format!("an edit has made the order {other:?}")).into()),
+        }
+    }
+
+    /// Waits as the previous release did. It keeps the key, so no turn of the order runs meanwhile.
+    #[abide::helper]
+    async fn await_ticket(&mut self, cx: &Flow) -> Result<String, CheckoutError> {
+        let (ticket, packed) = cx.awakeable::<String>();
+        self.status = Status::Packing { ticket: ticket.to_string() };
+        let answer = cx.timeout(PACKING_TIME, packed).await;
+        Ok(answer.map_err(|_elapsed| CheckoutError::NotPacked)??)
+    }
+
+    /// Reports the parcel of a paid order. The warehouse may send it only if this succeeds.
+    fn ship(&mut self, _cx: &mut Turn, tracking: String) -> Result<(), Terminal> {
+        self.decide(Status::Shipped { tracking })
+    }
+
+    /// Undoes a paid order, unless it has been shipped.
+    fn withdraw(&mut self, _cx: &mut Turn, reason: String) -> Result<(), Terminal> {
+        self.decide(Status::Undone { reason })
+    }
+
+    fn decide(&mut self, outcome: Status) -> Result<(), Terminal> {
+        if self.status != Status::Paid {
+            return Err(Terminal::new(409, "the order does not wait for the warehouse"));
+        }
+        self.status = outcome;
+        Ok(())
     }
 
     /// Returns the order's progress.
