@@ -11,6 +11,7 @@ mod clocks;
 mod cluster;
 mod cluster_code;
 mod cluster_command;
+mod cluster_conditions;
 mod cluster_divergence;
 mod cluster_faults;
 mod cluster_finding;

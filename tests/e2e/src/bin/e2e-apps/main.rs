@@ -6,6 +6,7 @@ mod actors;
 mod billing;
 mod build_1;
 mod build_2;
+mod deliveries;
 mod drills;
 mod faulty;
 mod large;
@@ -36,6 +37,7 @@ fn main() -> ExitCode {
         "cards" => projected::serve_cards(),
         "chat" => samples::chat::program::serve(),
         "coupons" => projected::serve_coupons(),
+        "deliveries" => deliveries::serve(),
         "desk" => samples::desk::serve(),
         "drills" => drills::serve(),
         "faulty" => faulty::serve(),
