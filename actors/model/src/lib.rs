@@ -14,7 +14,7 @@
 //! - [`erasure`]: the deletion of objects and the erasure of keys
 //! - [`journal`]: the two stored forms of a journal
 //! - [`key_wait`]: flows that have freed their key until a condition holds
-//! - [`occupancy`]: the objects that have connected members
+//! - [`presence`], [`occupancy`]: the limits of connected members; the objects that have any
 //! - [`restart`]: the origin of a restarted or redriven flow
 //! - [`handover`], [`active_build`]: planned moves of a leader; the build that runs a partition
 //! - [`codec`], [`level`]: the envelope of stored values; the gates of this release's new rules
@@ -55,6 +55,7 @@ pub mod level;
 pub mod limits;
 pub mod occupancy;
 pub mod permit;
+pub mod presence;
 pub mod protocol;
 pub mod quota;
 pub mod repeat;

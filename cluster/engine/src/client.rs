@@ -2,6 +2,7 @@
 
 mod access;
 mod batch;
+mod presence;
 mod query;
 
 use std::future::ready;
@@ -18,7 +19,7 @@ use abide_model::id::{AwakeableId, InvocationId};
 use abide_model::index::IndexQuery;
 use abide_model::protocol::caller;
 use abide_sdk::client::{
-    Accepted, AcceptedStatus, BoxFuture, BoxStream, OutgoingRequest, SignalResult, Start, Stop, Transport,
+    Accepted, AcceptedStatus, BoxFuture, BoxStream, JoinedRoom, OutgoingRequest, SignalResult, Start, Stop, Transport,
     TransportError, TypedHandlers,
 };
 use bytes::Bytes;
@@ -26,6 +27,7 @@ use futures_util::stream;
 
 pub(crate) use self::access::ClientRights;
 use crate::engine::{Delivery, Engine, Order, QueryCaller, Subscription};
+use crate::random;
 use crate::request::client_error::refused;
 use crate::request::{EngineError, InvokeRequest, permission};
 
@@ -274,6 +276,10 @@ impl Transport for LocalTransport {
 
     fn watch(&self, request: OutgoingRequest) -> BoxStream<Result<Bytes, TransportError>> {
         self.subscribe(request, |_| {})
+    }
+
+    fn join(&self, request: OutgoingRequest, value: Bytes) -> BoxFuture<'_, Result<JoinedRoom, TransportError>> {
+        self.join_with_secret(request, value, random::u128().to_string())
     }
 
     fn follow_log(&self, request: OutgoingRequest, next: Arc<AtomicU64>) -> BoxStream<Result<Bytes, TransportError>> {

@@ -219,6 +219,12 @@ impl Cluster {
         }
     }
 
+    /// Returns the term of `partition` if this node leads it.
+    pub(crate) fn led_term(&self, partition: PartitionId) -> Option<u64> {
+        let leaders = self.0.leaders.lock().unwrap_or_else(PoisonError::into_inner);
+        leaders.get(&partition).filter(|known| known.node == Some(self.0.node)).map(|known| known.term)
+    }
+
     /// Records the leader of `partition`, unless a later term is already known.
     pub(crate) fn leads(&self, partition: PartitionId, term: u64, node: Option<NodeId>) {
         let changed = {

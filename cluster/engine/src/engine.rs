@@ -12,6 +12,7 @@
 //! | [`PartitionReader`] | reads tables, from a local replica or through the leader |
 //! | [`Inspection`], [`Search`], [`Overview`] | queries for operators: single items and pages, sorted lists, problems |
 //! | `Watches` | evaluates read handlers again when their objects change |
+//! | [`Presence`] | knows the members that are connected to objects |
 //! | [`Indexes`] | finds objects by their fields; adds and drops indexes |
 //! | [`Feeds`], [`Projections`] | list the changes of a service, and copy them into sinks |
 //! | [`Schedules`], [`Deployments`], [`Access`], [`ClusterLimits`], [`Snapshots`], [`Erasures`] | the operations on each of these |
@@ -46,6 +47,7 @@ mod limits;
 mod now;
 mod once;
 mod order;
+mod presence;
 mod projections;
 mod read;
 mod relay;
@@ -107,6 +109,7 @@ pub use self::limits::ClusterLimits;
 pub use self::now::Overview;
 pub use self::once::OrderKey;
 pub use self::order::{Deployment, Order};
+pub use self::presence::{MemberChanges, Membership, MembershipEnd, NewMember, Presence};
 use self::projections::ProjectionBoard;
 pub use self::projections::Projections;
 pub use self::read::{PartitionReader, PartitionTables};
@@ -142,6 +145,7 @@ struct EngineInner {
     limiter: Limiter,
     router: RequestRouter,
     watches: Watches,
+    presence: Presence,
     reader: PartitionReader,
     inspection: Inspection,
     search: Search,
@@ -209,6 +213,7 @@ impl Engine {
         let inspection = Inspection::new(router.clone(), reader.clone(), holds.clone(), Arc::clone(&deployments));
         let search = Search::new(router.clone(), reader.clone(), inspection.clone());
         let watches = Watches::new(router.clone(), reader.clone(), registry.clone());
+        let presence = Presence::new(router.clone(), reader.clone(), watches.clone(), registry.clone(), retention);
         let schedules = Schedules::new(router.clone(), reader.clone(), registry.clone(), retention);
         let access = Access::new(router.clone(), reader.clone());
         let authorizer = Authorizer::new(router.clone(), reader.clone(), registry.clone());
@@ -241,6 +246,7 @@ impl Engine {
             limiter,
             router,
             watches,
+            presence,
             reader,
             inspection,
             search,
@@ -329,6 +335,11 @@ impl Engine {
     #[must_use]
     pub fn reader(&self) -> &PartitionReader {
         &self.0.reader
+    }
+
+    #[must_use]
+    pub fn presence(&self) -> &Presence {
+        &self.0.presence
     }
 
     #[must_use]
@@ -538,18 +549,40 @@ impl Engine {
     /// # Errors
     /// Fails like [`Engine::call`], and with [`EngineError::Invalid`] for any other kind of handler.
     pub fn watch(&self, request: InvokeRequest) -> Result<Subscription, EngineError> {
-        let Prepared { partition, invoke, handler, held, .. } = self.prepare(request, Delivery::Call)?;
-        if let Some(refusal) = held {
-            return Err((*refusal).into());
-        }
-        if let Some(target) = invoke.target.as_ref().filter(|_| caller::is_outside(&invoke.headers)) {
-            self.0.authorizer.check_code(target)?;
-        }
+        let Prepared { partition, invoke, handler, .. } = self.prepare_watch(request)?;
         let (code, _) = &handler;
         if code.remote().is_some() {
             return self.0.watches.subscribe_to_deployment(partition, invoke, handler);
         }
         self.0.watches.subscribe(partition, invoke)
+    }
+
+    /// Makes the caller a member of a handler with the option `presence`, and returns once the room lists it.
+    ///
+    /// # Errors
+    /// The handler's failure, or an error as for [`Engine::watch`].
+    #[boxed]
+    pub async fn join(&self, request: InvokeRequest, member: NewMember) -> Result<Membership, MembershipEnd> {
+        let Prepared { partition, invoke, handler: (code, index), .. } = self.prepare_watch(request)?;
+        let descriptor = code.descriptor();
+        let handler = &descriptor.handlers[index];
+        if handler.options.presence.is_none() {
+            let reason =
+                format!("`{}/{}` lacks the option `presence`, so it has no members", descriptor.name, handler.name);
+            return Err(EngineError::invalid(reason).into());
+        }
+        self.0.presence.join(partition, invoke, member).await
+    }
+
+    fn prepare_watch(&self, request: InvokeRequest) -> Result<Prepared, EngineError> {
+        let prepared = self.prepare(request, Delivery::Call)?;
+        if let Some(refusal) = prepared.held {
+            return Err((*refusal).into());
+        }
+        if let Some(target) = prepared.invoke.target.as_ref().filter(|_| caller::is_outside(&prepared.invoke.headers)) {
+            self.0.authorizer.check_code(target)?;
+        }
+        Ok(prepared)
     }
 
     /// Waits for the result of an invocation. Fails with [`EngineError::NotFound`] for an unknown id.

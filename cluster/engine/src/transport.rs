@@ -15,7 +15,7 @@ use abide_model::id::NodeId;
 use abide_peer::{NotSent, Peers, RequestClass, RequestError, SendError};
 use bytes::Bytes;
 
-use crate::cluster::wire::{Forwarded, FullStatus, PeerRequest, PeerResponse, Reply, Request};
+use crate::cluster::wire::{Forwarded, FullStatus, PeerRequest, PeerResponse, PresenceAction, Reply, Request};
 use crate::cluster::{FrameSender, PeerRequester, RequestFailure};
 
 /// The connection to other nodes. Frames sent before [`Transport::set`] are dropped.
@@ -78,6 +78,7 @@ fn class_of(ask: &PeerRequest) -> RequestClass {
         PeerRequest::Call(Forwarded {
             invoke: Some(Invoke { target: Some(target), .. }), is_deployed: false, ..
         }) if target.form() == Form::Turn => RequestClass::Work,
+        PeerRequest::Presence(request) if matches!(request.action, Some(PresenceAction::Poll(_))) => RequestClass::Long,
         PeerRequest::Call(_)
         | PeerRequest::Attach(_)
         | PeerRequest::Changes(_)
@@ -102,6 +103,7 @@ fn class_of(ask: &PeerRequest) -> RequestClass {
         | PeerRequest::AttemptCommands(_)
         | PeerRequest::HoldsChanged(_)
         | PeerRequest::SlotWait(_)
+        | PeerRequest::Presence(_)
         | PeerRequest::Meet(_)
         | PeerRequest::Waiting(_) => RequestClass::Immediate,
     }

@@ -19,6 +19,7 @@ mod delegation;
 mod full;
 mod index;
 mod link;
+mod presence;
 mod quota;
 mod watch;
 
@@ -30,6 +31,10 @@ pub(crate) use delegation::{
 pub use full::FullStatus;
 pub(crate) use index::{DeclaredIndexes, PartitionScan};
 pub use link::{LinkReport, LinkStatus};
+pub(crate) use presence::{
+    MemberEvent, MemberReport, MemberState, MemberUpdate, PresenceAction, PresenceReply, PresenceRequest, RoomChanges,
+    RoomKey, SessionId,
+};
 pub use quota::QuotaStatus;
 pub(crate) use watch::{ChangePoll, ChangePosition, ChangeReport};
 
@@ -287,7 +292,7 @@ pub struct HashPoint {
 pub(crate) struct Request {
     #[prost(
         oneof = "PeerRequest",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25, 26, 30, 31, 32, 36, 37, 38, 50, 51, 60"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 14, 15, 16, 17, 25, 26, 30, 31, 32, 36, 37, 38, 50, 51, 60, 61"
     )]
     pub(crate) ask: Option<PeerRequest>,
 }
@@ -367,6 +372,9 @@ pub(crate) enum PeerRequest {
     /// Announces the node's removal. The answer comes once its requests in flight have ended.
     #[prost(bool, tag = "60")]
     Leave(bool),
+    /// Since [`abide_model::level::PRESENCE`].
+    #[prost(message, tag = "61")]
+    Presence(Box<PresenceRequest>),
 }
 
 /// A request to join the cluster.
@@ -476,7 +484,7 @@ pub struct SavedPartition {
 pub(crate) struct Reply {
     #[prost(
         oneof = "PeerResponse",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16, 25, 26, 30, 31, 32, 36, 37, 38, 51"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 14, 15, 16, 25, 26, 30, 31, 32, 36, 37, 38, 51, 61"
     )]
     pub(crate) response: Option<PeerResponse>,
 }
@@ -537,6 +545,8 @@ pub(crate) enum PeerResponse {
     /// The name of the full limit.
     #[prost(string, tag = "51")]
     SlotWait(String),
+    #[prost(message, tag = "61")]
+    Presence(PresenceReply),
 }
 
 /// Recent statistics of a node's handlers.

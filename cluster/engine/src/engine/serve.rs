@@ -145,6 +145,7 @@ impl Engine {
             // Boxed, so that the future of every other request stays small.
             PeerRequest::Share(request) => Box::pin(self.0.search.serve_share(&request)).await.map(PeerResponse::Share),
             PeerRequest::Changes(poll) => Box::pin(self.0.watches.serve_changes(poll)).await.map(PeerResponse::Changes),
+            PeerRequest::Presence(request) => self.0.presence.serve(*request).await.map(PeerResponse::Presence),
             PeerRequest::Compact(round) => {
                 Ok(PeerResponse::Compacted(Box::pin(self.0.compactor.serve_round(round)).await))
             }

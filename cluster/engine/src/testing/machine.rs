@@ -25,6 +25,7 @@ use crate::driver::{Driver, DriverHandle, Fatal};
 use crate::headless::{in_place_settings, open_alone};
 use crate::random;
 use crate::request::Retention;
+use crate::shutdown::Stop;
 
 /// The most consecutive crashes during startup before the test fails.
 const STARTS_MAX: u32 = 1_000;
@@ -180,6 +181,7 @@ impl WorldMachine {
             let reviewed = review_deploy(&driver, &self.histories, &replaced, &self.plan.release.registry);
             self.histories = reviewed.unwrap_or_else(|refusal| panic!("{refusal}"));
         }
+        tasks.spawn_local(engine.presence().clone().run(Stop::default()));
         self.shared.set_engine(Some(engine));
         self.process = Some(Process { driver, tasks, _host: host });
         Ok(())

@@ -39,6 +39,8 @@ pub(super) enum IngressRoute<'a> {
     Index(IndexPath<'a>),
     /// `/restate/live`, which Restate does not have.
     Live,
+    /// `/restate/live/set`, which Restate does not have.
+    LiveSet,
     /// `/restate/live/token`, which Restate does not have.
     LiveToken,
     /// `/restate/health`.
@@ -213,6 +215,7 @@ fn reserved<'a>(segments: &[&'a str], kind: impl Fn(&str) -> Option<Kind>) -> Re
         ["health"] => Some(IngressRoute::Health),
         ["ready"] => Some(IngressRoute::Ready),
         ["live"] => Some(IngressRoute::Live),
+        ["live", "set"] => Some(IngressRoute::LiveSet),
         ["live", "token"] => Some(IngressRoute::LiveToken),
         ["index", service, index, ref rest @ ..] if matches!(rest, [] | ["count"]) => {
             let is_count = !rest.is_empty();

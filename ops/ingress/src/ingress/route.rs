@@ -121,6 +121,7 @@ impl IngressState {
             IngressRoute::Transaction(path) => Box::pin(self.transaction(&routed, path, body, observed)).await,
             IngressRoute::Batch(path) => Box::pin(self.batch(&routed, path, body)).await,
             IngressRoute::Live => Box::pin(self.serve_subscriptions(&routed, body)).await,
+            IngressRoute::LiveSet => Box::pin(self.set_member_value(&routed, body)).await,
             IngressRoute::LiveToken => Box::pin(self.issue_query_token(&routed)).await,
             IngressRoute::Health => Box::pin(self.health_check(&routed)).await,
             IngressRoute::Ready => self.readiness_check(&routed),
@@ -144,7 +145,7 @@ fn route_metrics<'a>(route: &IngressRoute<'_>, directory: &'a HandlerDirectory) 
         IngressRoute::Awakeable { .. } => &directory.awakeables,
         IngressRoute::Signal { .. } => &directory.signals,
         IngressRoute::Index(_) => &directory.index_queries,
-        IngressRoute::Live | IngressRoute::LiveToken => &directory.live,
+        IngressRoute::Live | IngressRoute::LiveSet | IngressRoute::LiveToken => &directory.live,
         IngressRoute::Health | IngressRoute::Ready => &directory.health_checks,
     }
 }

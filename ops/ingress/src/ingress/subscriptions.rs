@@ -1,4 +1,4 @@
-//! Serves many watches and streams in one response, because a browser opens only six connections to an address.
+//! Serves many watches, streams and members in one response, because a browser opens only six connections to an address.
 //!
 //! The request lists every subscription and its position, so a node keeps no session. A client repeats the request on
 //! any node to change the set, or to continue after a failure.
@@ -6,6 +6,7 @@
 mod event;
 mod feed;
 mod list;
+mod member;
 
 use std::sync::Arc;
 

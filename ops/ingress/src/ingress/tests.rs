@@ -83,6 +83,7 @@ impl TestIngress {
         let authenticator = Authenticator::new(&node.engine, config).unwrap();
         health.enter(Phase::Ready);
         let ingress = Ingress::new(node.engine.clone(), authenticator, &settings, health.clone());
+        tokio::spawn(node.engine.presence().clone().run(stop.clone()));
         let served = tokio::spawn(ingress.serve(listener, settings, stop.clone(), drain));
         Self { addr, node, service: ingress, log, health, stop, served }
     }

@@ -151,6 +151,16 @@ fn remove_ignored(headers: &mut Vec<Header>) {
     });
 }
 
+/// Removes the headers that a watched handler does not receive.
+pub(super) fn clean_headers(head: &Parts, headers: &mut Vec<Header>) {
+    remove_ignored(headers);
+    headers::remove_query(headers);
+    if let Some(token) = query_token::find(head) {
+        // Some proxies copy the URL into a header. Reserved headers stay, because they identify the caller.
+        headers.retain(|header| sharing::is_reserved(&header.key) || !header.value.contains(&*token));
+    }
+}
+
 /// The results of a watch, as its caller may see them.
 pub(super) struct CallerWatch {
     pub(super) subscription: Subscription,
@@ -173,12 +183,7 @@ impl IngressState {
         head: &Parts,
         mut invoke: InvokeRequest,
     ) -> Result<CallerWatch, IngressError> {
-        remove_ignored(&mut invoke.headers);
-        headers::remove_query(&mut invoke.headers);
-        if let Some(token) = query_token::find(head) {
-            // Some proxies copy the URL into a header. Reserved headers stay, because they identify the caller.
-            invoke.headers.retain(|header| sharing::is_reserved(&header.key) || !header.value.contains(&*token));
-        }
+        clean_headers(head, &mut invoke.headers);
         Ok(CallerWatch { subscription: self.engine.watch(invoke)?, caller: caller.clone() })
     }
 

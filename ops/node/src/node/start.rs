@@ -459,6 +459,7 @@ fn serve(
             stop.clone(),
         )),
         peer_runtime.spawn(controller::run(engine.clone(), Arc::new(transport.clone()), stop.clone())),
+        runtime.spawn(engine.presence().clone().run(stop.clone())),
         runtime.spawn(metrics::upkeep(stop.clone())),
         runtime.spawn(engine.erasures().clone().audit(stop.clone())),
         runtime.spawn(engine.holds().clone().keep(config.handlers.quarantine_keys_max, stop.clone())),

@@ -114,9 +114,13 @@ fn json_templates() -> Vec<RequestTemplate> {
         json!({ "id": "1", "stream": "/Shelf/a/notes", "resume": "<resume>" }),
         json!({ "id": "1", "watch": "/restate/index/Shelf/by_label?eq=<eq>" }),
         json!({ "id": "1", "watch": "/restate/index/Shelf/by_label?after=<after>" }),
+        json!({ "id": "1", "join": "/Shelf/<key>/label", "secret": "<secret>", "value": "<value>" }),
     ];
     for subscription in subscriptions {
         templates.push(request("POST /restate/live").body(json!({ "subscriptions": [subscription] })).endless());
     }
+    let value =
+        json!({ "join": "/<service>/<key>/label", "secret": "0123456789abcdef", "sequence": 1, "value": "<value>" });
+    templates.push(request("POST /restate/live/set").body(value));
     templates
 }

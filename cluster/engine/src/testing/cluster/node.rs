@@ -263,6 +263,7 @@ async fn start_and_run(
     tasks.spawn(announce(engine.clone(), node, info, seeds, *partitions, world.plan.partition_builds));
     tasks.spawn(controller::run(engine.clone(), peers, Stop::default()));
     tasks.spawn(engine.indexes().clone().declare(Stop::default()));
+    tasks.spawn(engine.presence().clone().run(Stop::default()));
     if world.plan.admits_types {
         let admission = Admission::new(&engine);
         tasks.spawn(async move {

@@ -32,6 +32,14 @@ pub(super) enum LiveEvent<'a> {
         entries: &'a RawValue,
         up_to_date: bool,
     },
+    /// `me` is the id of the subscription's own member.
+    Members {
+        id: &'a str,
+        me: &'a str,
+        is_whole: bool,
+        changed: &'a RawValue,
+        left: &'a [String],
+    },
     /// The stream is closed.
     End {
         id: &'a str,
@@ -69,6 +77,7 @@ impl LiveEvent<'_> {
             Self::Failure { .. } => "failure",
             Self::Unchanged { .. } => "unchanged",
             Self::Entries { .. } => "entries",
+            Self::Members { .. } => "members",
             Self::End { .. } => "end",
             Self::Error { .. } => "error",
         }

@@ -22,6 +22,7 @@ use sha2::{Digest as _, Sha256};
 use super::event::LiveEvent;
 use super::invalid;
 use super::list::{ListEntry, SubscriptionKind, SubscriptionRequest};
+use super::member::CallerMembership;
 use crate::ingress::access::IngressCaller;
 use crate::ingress::body::UnreadBody;
 use crate::ingress::error::IngressError;
@@ -42,7 +43,6 @@ pub(super) struct Subscriber {
     state: Arc<IngressState>,
     address: IpAddr,
     caller: IngressCaller,
-    /// The head of a GET for events, with the request's other headers.
     head: Parts,
     window: EvaluationWindow,
 }
@@ -68,6 +68,7 @@ enum FeedSource {
         reader: LogReader,
         has_read: bool,
     },
+    Members(CallerMembership),
 }
 
 /// The next events of a subscription.
@@ -90,12 +91,18 @@ async fn next(feed: Option<Feed>) -> Option<(Bytes, Option<Feed>)> {
     Some((events, rest))
 }
 
+/// Returns the head of a GET for events, with the other headers of `request`.
+pub(super) fn head_for_events(request: &Parts) -> Parts {
+    let mut head = request.clone();
+    head.method = Method::GET;
+    head.headers.remove(header::CONTENT_ENCODING);
+    head.headers.insert(header::ACCEPT, HeaderValue::from_static(EVENT_STREAM));
+    head
+}
+
 impl Subscriber {
     pub(super) fn new(state: Arc<IngressState>, address: IpAddr, routed: &RoutedRequest<'_>) -> Self {
-        let mut head = routed.head.clone();
-        head.method = Method::GET;
-        head.headers.remove(header::CONTENT_ENCODING);
-        head.headers.insert(header::ACCEPT, HeaderValue::from_static(EVENT_STREAM));
+        let head = head_for_events(routed.head);
         Self { state, address, caller: routed.caller.clone(), head, window: EvaluationWindow::default() }
     }
 
@@ -125,7 +132,10 @@ impl Subscriber {
                 source.set_window(self.window.clone());
                 Feed { id: entry.id.clone(), source, _slot: slot }.read().await
             }
-            Err(error) => Err(error.during_deploy(&self.state.engine, &self.state.directories).await.into()),
+            Err(ReadError::Handler(failure)) => Err(ReadError::Handler(failure)),
+            Err(ReadError::Ingress(error)) => {
+                Err(error.during_deploy(&self.state.engine, &self.state.directories).await.into())
+            }
         };
         let status = output.as_ref().err().map_or(StatusCode::OK, status_of);
         observed.metrics.answered(status.as_u16(), begun.elapsed());
@@ -137,27 +147,31 @@ impl Subscriber {
         routed: &RoutedRequest<'a>,
         kind: SubscriptionKind,
         observed: &mut Observation<'a>,
-    ) -> Result<FeedSource, IngressError> {
+    ) -> Result<FeedSource, ReadError> {
         let state = &self.state;
         request::check_head(routed.head)?;
         state.count_request(&routed.caller)?;
         let route = path::parse(routed.head.uri.path(), |service| routed.directory.kind(service));
         if routed.caller.is_visitor() {
-            state.admit_visitor(routed.directory, route.as_ref().ok(), Some(0))?;
+            // A member needs a token, whatever its handler allows.
+            let open_route = route.as_ref().ok().filter(|_| !matches!(kind, SubscriptionKind::Join { .. }));
+            state.admit_visitor(routed.directory, open_route, Some(0))?;
         }
         if let Err(PathError::UnknownService(service)) = &route {
             routed.caller.check_service(service)?;
         }
-        let path = match route? {
+        let path = match route.map_err(IngressError::from)? {
             IngressRoute::Index(path) => {
                 observed.metrics = &routed.directory.index_queries;
-                return self.query_source(routed, path, kind).await;
+                return Ok(self.query_source(routed, path, kind).await?);
             }
             _ if routed.head.uri.query().is_some() => {
-                return Err(IngressError::BadPath("only the path of an index takes a query"));
+                return Err(IngressError::BadPath("only the path of an index takes a query").into());
             }
             IngressRoute::Invoke(path) if !path.send => path,
-            _ => return Err(IngressError::BadPath("expected /{object}/{key}/{read handler} or /restate/index/…")),
+            _ => {
+                return Err(IngressError::BadPath("expected /{object}/{key}/{read handler} or /restate/index/…").into());
+            }
         };
         let body = UnreadBody { client: self.address, body: Empty::<Bytes>::new(), waits: false };
         let AdmittedRequest { handler, invoke, .. } = state.admit(routed, path, body, observed).await?;
@@ -170,7 +184,13 @@ impl Subscriber {
                 let reader = state.log_reader(&routed.caller, routed.head, invoke, position)?;
                 Ok(FeedSource::Stream { reader, has_read: false })
             }
-            SubscriptionKind::Stream(_) => Err(invalid("the handler returns no log; use `watch` instead of `stream`")),
+            SubscriptionKind::Stream(_) => {
+                Err(invalid("the handler returns no log; use `watch` instead of `stream`").into())
+            }
+            SubscriptionKind::Join { argument, member } => {
+                let membership = state.join(routed, InvokeRequest { input: argument, ..invoke }, member).await?;
+                Ok(FeedSource::Members(membership))
+            }
         }
     }
 
@@ -188,6 +208,7 @@ impl Subscriber {
             }
             SubscriptionKind::Watch { .. } => Err(invalid("an index takes no `argument`; add its query to the path")),
             SubscriptionKind::Stream(_) => Err(invalid("an index is no log; use `watch` instead of `stream`")),
+            SubscriptionKind::Join { .. } => Err(invalid("an index has no members; use `watch` instead of `join`")),
         }
     }
 }
@@ -198,6 +219,8 @@ impl FeedSource {
             Self::Watch { watch, .. } => watch.subscription.set_window(window),
             Self::Query { query, .. } => query.set_window(window),
             Self::Stream { reader, .. } => reader.watch.subscription.set_window(window),
+            // The handler's results are small.
+            Self::Members(_) => {}
         }
     }
 }
@@ -221,6 +244,10 @@ impl Feed {
                 *has_read = true;
                 let events = batch_events(&self.id, &batch)?;
                 Ok(FeedOutput { events, rest: (!batch.is_last).then_some(self) })
+            }
+            FeedSource::Members(membership) => {
+                let events = membership.next_event(&self.id).await?;
+                Ok(FeedOutput { events, rest: Some(self) })
             }
         }
     }

@@ -8,6 +8,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use super::member::MemberValue;
 use super::{ARGUMENT_BYTES_MAX, invalid};
 use crate::ingress::error::IngressError;
 use crate::ingress::stream::Position;
@@ -39,6 +40,10 @@ pub(super) enum SubscriptionKind {
         known: Option<String>,
     },
     Stream(Position),
+    Join {
+        argument: Bytes,
+        member: MemberValue,
+    },
 }
 
 #[derive(Deserialize)]
@@ -59,9 +64,14 @@ struct EntryFields {
     _id: IgnoredAny,
     watch: Option<String>,
     stream: Option<String>,
+    join: Option<String>,
     #[serde(default, deserialize_with = "present")]
     argument: Option<Box<RawValue>>,
     resume: Option<String>,
+    secret: Option<String>,
+    sequence: Option<u64>,
+    #[serde(default, deserialize_with = "present")]
+    value: Option<Box<RawValue>>,
 }
 
 /// Keeps the argument `null` apart from a missing one.
@@ -100,28 +110,43 @@ pub(super) fn parse(body: &[u8]) -> Result<Vec<ListEntry>, IngressError> {
 
 impl ListEntry {
     pub(super) fn request(&self) -> Result<SubscriptionRequest, IngressError> {
-        let EntryFields { watch, stream, argument, resume, .. } =
+        let EntryFields { watch, stream, join, argument, resume, secret, sequence, value, .. } =
             serde_json::from_str(self.json.get()).map_err(|error| invalid(format!("bad subscription: {error}")))?;
-        match (watch, stream) {
-            (Some(path), None) => {
-                let argument = argument.map_or_else(Bytes::new, |json| Bytes::copy_from_slice(json.get().as_bytes()));
-                if argument.len() > ARGUMENT_BYTES_MAX {
-                    return Err(IngressError::WatchArgumentTooLarge);
-                }
-                let kind = SubscriptionKind::Watch { argument, known: resume };
+        if join.is_none() && (secret.is_some() || sequence.is_some() || value.is_some()) {
+            return Err(invalid("only `join` takes a `secret`, a `sequence` and a `value`"));
+        }
+        match (watch, stream, join) {
+            (Some(path), None, None) => {
+                let kind = SubscriptionKind::Watch { argument: parse_argument(argument.as_deref())?, known: resume };
                 Ok(SubscriptionRequest { path: parse_path(&path)?, kind })
             }
-            (None, Some(_)) if argument.is_some() => Err(invalid("a stream takes no `argument`")),
-            (None, Some(path)) => {
+            (None, Some(_), None) if argument.is_some() => Err(invalid("a stream takes no `argument`")),
+            (None, Some(path), None) => {
                 let position = resume.as_deref().map_or(Ok(Position::Oldest), Position::parse)?;
                 Ok(SubscriptionRequest { path: parse_path(&path)?, kind: SubscriptionKind::Stream(position) })
             }
-            _ => Err(invalid("a subscription needs either `watch` or `stream`")),
+            (None, None, Some(path)) => {
+                let (Some(secret), Some(value)) = (secret, value) else {
+                    return Err(invalid("`join` needs a `secret` and a `value`"));
+                };
+                let member = MemberValue::new(secret, sequence.unwrap_or(0), &value)?;
+                let kind = SubscriptionKind::Join { argument: parse_argument(argument.as_deref())?, member };
+                Ok(SubscriptionRequest { path: parse_path(&path)?, kind })
+            }
+            _ => Err(invalid("a subscription needs either `watch` or `stream`, or else `join`")),
         }
     }
 }
 
-fn parse_path(path: &str) -> Result<Uri, IngressError> {
+fn parse_argument(json: Option<&RawValue>) -> Result<Bytes, IngressError> {
+    let json = json.map_or("", RawValue::get);
+    if json.len() > ARGUMENT_BYTES_MAX {
+        return Err(IngressError::WatchArgumentTooLarge);
+    }
+    Ok(Bytes::copy_from_slice(json.as_bytes()))
+}
+
+pub(super) fn parse_path(path: &str) -> Result<Uri, IngressError> {
     let uri = path.parse::<Uri>().ok().filter(|_| path.starts_with('/') && !path.contains('#'));
     uri.ok_or(IngressError::BadPath("expected a percent-encoded path"))
 }

@@ -3,6 +3,7 @@
 mod counters;
 mod headers;
 mod indexes;
+mod members;
 mod memory;
 mod query_token;
 mod sharing;
@@ -91,6 +92,11 @@ impl Board {
 
     fn notes(&self, _cx: &Read) -> &Log<String> {
         &self.notes
+    }
+
+    #[handler(presence = u32)]
+    fn viewers(&self, cx: &Read) -> String {
+        cx.caller().unwrap_or("guest").to_owned()
     }
 
     #[handler(require = "billing")]

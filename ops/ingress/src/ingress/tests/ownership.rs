@@ -111,6 +111,7 @@ fn is_protected(route: &IngressRoute<'_>) -> bool {
         // A lookup computes an id from the request alone.
         IngressRoute::Lookup
         | IngressRoute::Retention { .. }
+        | IngressRoute::LiveSet
         | IngressRoute::LiveToken
         | IngressRoute::Health
         | IngressRoute::Ready => false,

@@ -43,6 +43,7 @@ const BY_KEY: &str =
     r#"{"target":"idempotentInvocation","service":"$service","key":"$key","handler":"$turn","idempotencyKey":"first"}"#;
 const PARTS: &str = r#"[$part,{"service":"$service","key":"$key","handler":"$turn"}]"#;
 const ITEMS: &str = r#"[{"service":"$service","key":"$key","handler":"$turn","idempotencyKey":"first"}]"#;
+const VALUE: &str = r#"{"join":"/$object/$read","secret":"0123456789abcdef","sequence":1,"value":1}"#;
 const BY_WORKFLOW: &str = r#"{"target":"workflow","workflowName":"$workflow_name","workflowKey":"$workflow_key"}"#;
 
 /// The signal comes last, because it ends the flow.
@@ -86,6 +87,7 @@ pub(crate) const ROUTE_REQUESTS: &[RouteRequest] = &[
     protected("POST /restate/output", "", BY_WORKFLOW),
     unprotected("POST /restate/lookup", BY_KEY),
     unprotected("GET /restate/retention/$service/$turn", ""),
+    unprotected("POST /restate/live/set", VALUE),
     unprotected("POST /restate/live/token", ""),
     unprotected("GET /restate/health", ""),
     unprotected("GET /restate/ready", ""),

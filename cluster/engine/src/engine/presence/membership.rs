@@ -1,0 +1,225 @@
+//! One member on this node: its admission, its handle, and the task that checks its access after each commit.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use abide_host::Refusal;
+use abide_macros::boxed;
+use abide_model::command::{Invoke, Outcome, OutcomeKind};
+use abide_model::id::PartitionId;
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+
+use super::link::Link;
+use super::rooms::Connection;
+use super::{GRACE, MemberChanges, Presence, checked_json};
+use crate::changes::Changes;
+use crate::cluster::wire::{MemberEvent, MemberState, RoomKey};
+use crate::engine::Subscription;
+use crate::request::EngineError;
+
+/// Time that an admitted member waits for its first list.
+const LIST_TIMEOUT: Duration = GRACE;
+/// Delay before the handler of a member runs again after an outage.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+pub struct NewMember {
+    /// See [`abide_model::presence::member_id`].
+    pub id: String,
+    pub value: Bytes,
+    pub sequence: u64,
+    /// Whether a remote client must keep the member with [`Presence::set`], and joins again after an outage. Other
+    /// members outlast an outage.
+    pub has_lease: bool,
+}
+
+/// The reason why a member is not, or no longer, in its room.
+#[derive(Clone, Debug)]
+pub enum MembershipEnd {
+    /// The handler has failed. The outcome may contain a cause that its caller must not see.
+    Failed(Outcome),
+    Refused(EngineError),
+}
+
+/// A member's place in its room. Dropping it begins the grace.
+pub struct Membership {
+    link: Arc<Link>,
+    connection: Arc<Connection>,
+    /// The version of the list at the last result of [`Membership::next`].
+    seen: Option<u64>,
+}
+
+impl<T: Into<EngineError>> From<T> for MembershipEnd {
+    fn from(error: T) -> Self {
+        Self::Refused(error.into())
+    }
+}
+
+impl Presence {
+    /// Admits a member with the read `invoke`, and returns once its room lists it.
+    #[boxed]
+    pub(in crate::engine) async fn join(
+        &self,
+        partition: PartitionId,
+        invoke: Invoke,
+        member: NewMember,
+    ) -> Result<Membership, MembershipEnd> {
+        self.check_level()?;
+        let value = checked_json("value", &member.value)?;
+        let mut subscription = self.0.watches.subscribe(partition, invoke.clone())?;
+        let info = info_of(subscription.next().await?)?;
+
+        let target = invoke.target.clone().unwrap_or_default();
+        let room = RoomKey { service: target.service, key: target.key.unwrap_or_default(), handler: target.handler };
+        let turn = self.declared_turn(&room);
+        let NewMember { id, sequence, has_lease, .. } = member;
+        let state = MemberState { id: id.clone(), info, value, sequence };
+        let connection = Arc::new(Connection { room, id, has_lease, end: OnceLock::new(), ended: Changes::new() });
+        let link = self.link(partition);
+        let membership = Membership { link: Arc::clone(&link), connection: Arc::clone(&connection), seen: None };
+        {
+            let mut rooms = link.rooms.lock();
+            rooms.add(&connection, state, turn);
+            if !std::mem::replace(&mut rooms.is_linked, true) {
+                self.spawn(self.clone().keep_link(Arc::clone(&link)));
+            }
+        }
+        if self.is_stopped() {
+            return Err(Refusal::ShuttingDown.into());
+        }
+
+        // The argument may be a slice of a connection's buffer.
+        let invoke = Invoke { input: Bytes::copy_from_slice(&invoke.input), ..invoke };
+        let check = AccessCheck { presence: self.clone(), link, connection, partition, invoke };
+        self.spawn(check.run(subscription));
+        let listed = async move {
+            let first = timeout(LIST_TIMEOUT, membership.read(None, None)).await;
+            first.map_err(|_| Refusal::NotLeader)??;
+            Ok(membership)
+        };
+        self.0.router.on_runtime(listed).await
+    }
+}
+
+impl Membership {
+    #[must_use]
+    pub fn id(&self) -> &str {
+        &self.connection.id
+    }
+
+    /// Returns the whole list at first, and then waits for changes. Dropping the future loses none.
+    ///
+    /// # Errors
+    /// The end of the membership, on every call from then on.
+    pub async fn next(&mut self) -> Result<Arc<MemberChanges>, MembershipEnd> {
+        let (changes, version) = self.read(self.seen, self.seen).await?;
+        self.seen = Some(version);
+        Ok(changes)
+    }
+
+    /// Like [`Self::next`], but always returns the whole list.
+    pub(crate) async fn next_list(&mut self) -> Result<Arc<MemberChanges>, MembershipEnd> {
+        let (list, version) = self.read(self.seen, None).await?;
+        self.seen = Some(version);
+        Ok(list)
+    }
+
+    /// Returns a function that replaces the member's value. It ignores one that is too large or no JSON.
+    pub(crate) fn setter(&self) -> impl Fn(Bytes) + Send + Sync + use<> {
+        let (link, connection) = (Arc::clone(&self.link), Arc::clone(&self.connection));
+        move |value| {
+            let Ok(value) = checked_json("value", &value) else { return };
+            link.rooms.lock().change(&connection, |state| {
+                state.value = value;
+                state.sequence += 1;
+            });
+        }
+    }
+
+    /// Waits until the list has this member and another version than `seen`. Returns its changes after `since`, and that
+    /// version.
+    async fn read(&self, seen: Option<u64>, since: Option<u64>) -> Result<(Arc<MemberChanges>, u64), MembershipEnd> {
+        loop {
+            let mut changes = {
+                let mut rooms = self.link.rooms.lock();
+                if let Some(end) = self.connection.end.get() {
+                    return Err(end.clone());
+                }
+                let room = rooms.room(&self.connection.room).expect("a room outlasts its open connections");
+                let version = room.list.version();
+                if room.has_list && room.list.contains(self.id()) && seen != Some(version) {
+                    return Ok((room.list.changes_since(since), version));
+                }
+                room.changes.watch()
+            };
+            // The room goes only after its connections have ended.
+            let _ = changes.changed().await;
+        }
+    }
+}
+
+impl Drop for Membership {
+    fn drop(&mut self) {
+        self.link.rooms.lock().end(&self.connection, Refusal::Interrupted.into(), MemberEvent::Disconnected);
+    }
+}
+
+/// Follows the handler of a member. It is a task, because the member's owner need not read the lists.
+struct AccessCheck {
+    presence: Presence,
+    link: Arc<Link>,
+    connection: Arc<Connection>,
+    partition: PartitionId,
+    invoke: Invoke,
+}
+
+impl AccessCheck {
+    async fn run(self, subscription: Subscription) {
+        let mut ended = self.connection.ended.watch();
+        if self.connection.end.get().is_some() {
+            return;
+        }
+        let end = tokio::select! {
+            biased;
+            _ = ended.changed() => return,
+            end = self.follow(subscription) => end,
+        };
+        let event = if is_outage(&end) { MemberEvent::Disconnected } else { MemberEvent::Refused };
+        self.link.rooms.lock().end(&self.connection, end, event);
+    }
+
+    async fn follow(&self, mut subscription: Subscription) -> MembershipEnd {
+        loop {
+            let outcome = subscription.next().await;
+            match outcome.map_err(MembershipEnd::from).and_then(info_of) {
+                Ok(info) => self.link.rooms.lock().change(&self.connection, |state| state.info = info),
+                Err(end) if self.connection.has_lease || !is_outage(&end) => return end,
+                Err(_) => {
+                    sleep(RETRY_PAUSE).await;
+                    // A watch keeps its error.
+                    match self.presence.0.watches.subscribe(self.partition, self.invoke.clone()) {
+                        Ok(new) => subscription = new,
+                        Err(error) => return error.into(),
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn info_of(outcome: Outcome) -> Result<Bytes, MembershipEnd> {
+    match &outcome.kind {
+        Some(OutcomeKind::Failure(_)) => Err(MembershipEnd::Failed(outcome)),
+        Some(OutcomeKind::Success(info)) => Ok(checked_json("info", info)?),
+        None => Ok(checked_json("info", b"")?),
+    }
+}
+
+/// Returns whether `end` says nothing about the member's access.
+fn is_outage(end: &MembershipEnd) -> bool {
+    match end {
+        MembershipEnd::Refused(EngineError::Refused(Refusal::Invalid(failure))) => matches!(failure.code, 429 | 503),
+        MembershipEnd::Refused(EngineError::Refused(refusal)) => *refusal != Refusal::NotFound,
+        MembershipEnd::Refused(_) | MembershipEnd::Failed(_) => false,
+    }
+}

@@ -1,0 +1,99 @@
+//! Members over HTTP.
+
+use super::*;
+
+const ROOM: &str = "/Board/a/viewers";
+const SECRET: &str = "0123456789abcdef";
+
+fn join(secret: &str, value: u32) -> Json {
+    json!([{ "id": "1", "join": ROOM, "secret": secret, "value": value }])
+}
+
+async fn join_as(site: &Site, token: &str) -> EventReader {
+    site.subscribe(&[("authorization", &format!("Bearer {token}"))], join(SECRET, 0)).await
+}
+
+async fn set(site: &Site, token: &str, secret: &str, sequence: u64, value: Json) -> u16 {
+    let body = json!({ "join": ROOM, "secret": secret, "sequence": sequence, "value": value });
+    site.ingress.request_as(token, "POST /restate/live/set", &body.to_string()).await.status
+}
+
+#[tokio::test]
+async fn member_gets_the_whole_list_and_then_single_changes() {
+    let site = Site::open().await;
+    let mut first = site.subscribe(&[], join(SECRET, 1)).await;
+    let listed = first.data().await;
+    let own = json!({ "id": listed["me"], "info": "guest", "value": 1 });
+    assert_eq!(listed, json!({ "id": "1", "me": own["id"], "isWhole": true, "changed": [own], "left": [] }));
+
+    let mut second = site.subscribe(&[], join("another secret, as long", 2)).await;
+    let listed = second.data().await;
+    assert_eq!(listed["changed"].as_array().unwrap().len(), 2);
+    let change = first.data().await;
+    assert_eq!(change["isWhole"], false);
+    assert_eq!(change["changed"], json!([{ "id": listed["me"], "info": "guest", "value": 2 }]));
+
+    assert_eq!(set(&site, "", SECRET, 1, json!(3)).await, 204);
+    assert_eq!(second.data().await["changed"], json!([{ "id": own["id"], "info": "guest", "value": 3 }]));
+}
+
+#[tokio::test]
+async fn second_connection_of_a_member_keeps_its_id_and_its_newest_value() {
+    let site = Site::open().await;
+    let mut first = site.subscribe(&[], join(SECRET, 1)).await;
+    let id = first.data().await["me"].take();
+    assert_eq!(set(&site, "", SECRET, 1, json!(2)).await, 204);
+    first.data().await;
+
+    let mut second = site.subscribe(&[], join(SECRET, 1)).await;
+    assert_eq!(second.data().await["changed"], json!([{ "id": id, "info": "guest", "value": 2 }]));
+    assert_eq!(first.data().await["status"], 503);
+}
+
+#[tokio::test]
+async fn stranger_with_the_secret_of_a_member_cannot_set_its_value() {
+    let site = Site::restricted().await;
+    let [ada, eve] =
+        [site.ingress.token("ada", "invoke", json!({})).await, site.ingress.token("eve", "invoke", json!({})).await];
+    let mut room = join_as(&site, &ada).await;
+    room.data().await;
+
+    assert_eq!(set(&site, &eve, SECRET, 1, json!(6)).await, 404);
+    assert_eq!(set(&site, "", SECRET, 1, json!(6)).await, 401);
+    assert_eq!(set(&site, &ada, SECRET, 1, json!(7)).await, 204);
+    assert_eq!(room.data().await["changed"][0]["value"], 7);
+}
+
+#[tokio::test]
+async fn banned_member_is_removed_and_cannot_return() {
+    let site = Site::restricted().await;
+    let [ada, eve] =
+        [site.ingress.token("ada", "invoke", json!({})).await, site.ingress.token("eve", "invoke", json!({})).await];
+    let mut banned = join_as(&site, &eve).await;
+    let id = banned.data().await["me"].take();
+    let mut room = join_as(&site, &ada).await;
+    room.data().await;
+    banned.data().await;
+
+    site.change("a/ban", r#""eve""#).await;
+    assert_eq!(banned.data().await["status"], 403);
+    assert_eq!(room.data().await["left"], json!([id]));
+    assert_eq!(set(&site, &eve, SECRET, 1, json!(6)).await, 404);
+    assert_eq!(join_as(&site, &eve).await.data().await["status"], 403);
+}
+
+#[tokio::test]
+async fn bad_join_names_its_cause() {
+    let site = Site::open().await;
+    for (subscription, status, cause) in [
+        (json!({ "id": "1", "join": ROOM, "value": 1 }), 400, "needs a `secret`"),
+        (json!({ "id": "1", "join": ROOM, "secret": "short", "value": 1 }), 400, "16 to 64"),
+        (json!({ "id": "1", "join": ROOM, "secret": SECRET, "value": "x".repeat(1_023) }), 413, "1024 bytes"),
+        (json!({ "id": "1", "join": "/Board/a/count", "secret": SECRET, "value": 1 }), 400, "option `presence`"),
+        (json!({ "id": "1", "watch": ROOM, "value": 1 }), 400, "only `join`"),
+    ] {
+        let error = site.subscribe(&[], json!([subscription])).await.data().await;
+        assert_eq!(error["status"], status, "{error}");
+        assert!(error["error"]["message"].as_str().unwrap().contains(cause), "{error}");
+    }
+}
