@@ -621,7 +621,7 @@ fn finish(replay: &mut Replay, instance: &dyn Instance, result: HandlerResult) -
     let result = bounded(format_args!("the result"), result);
     let commits_state = result.is_ok() || replay.prepare_error();
     let mut still_waiting = None;
-    if commits_state && replay.is_exclusive() && !replay.has_lost_access() {
+    if commits_state && replay.is_exclusive() {
         let _offer = replay.offer_seen();
         let state = capture_write(replay.is_replaying(), || instance.fields());
         if let Ok((fields, _)) = &state {

@@ -434,6 +434,10 @@ impl Replay {
 
     /// Ends the journal. `still_waiting` describes the final state, so it follows all writes.
     pub(super) fn end(&mut self, result: HandlerResult, still_waiting: Option<RawMessage>) {
+        let removal = self.outgoing.removal_mut();
+        if self.has_lost_access && result.is_ok() && (removal.deletes_object || removal.erases_own_key) {
+            return self.end_without_access();
+        }
         let result = match result {
             Ok(content) => OutputResult::Value(Value { content }),
             Err(failure) => OutputResult::Failure(self.outgoing.inherit_metadata(failure)),
@@ -448,11 +452,6 @@ impl Replay {
         }
         if let Some(message) = still_waiting {
             self.outgoing.emit(message);
-        }
-        if self.has_lost_access {
-            let removal = self.outgoing.removal_mut();
-            removal.deletes_object = false;
-            removal.erases_own_key = false;
         }
         self.outgoing.emit_end();
     }

@@ -64,12 +64,6 @@ fn hand_over_state(
     if helper.is_some() && (is_in_step() || !replay.borrow().writes_object(object)) {
         return false;
     }
-    if replay.borrow().has_lost_access() {
-        let mut replay = replay.borrow_mut();
-        replay.forget_unseen_save();
-        replay.settle();
-        return false;
-    }
     let replaying = replay.borrow().is_replaying();
     let _offer = replay.borrow().offer_seen();
     let state = capture_write(replaying, save);

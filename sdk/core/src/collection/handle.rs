@@ -86,7 +86,7 @@ pub(crate) struct CollectionState {
     /// Whether it belongs to the struct of a shared flow, which reads [`CollectionHandle::current`] in its place.
     pub(crate) is_followed: bool,
     /// Whether it belongs to a flow whose caller has lost access, so that a query ends that flow.
-    pub(super) is_withheld: bool,
+    is_withheld: bool,
     /// Present while the collection has changes.
     saved: Option<SavedContents>,
 }

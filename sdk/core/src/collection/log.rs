@@ -133,10 +133,6 @@ impl<T: Serialize + DeserializeOwned> Log<T> {
     pub fn push(&mut self, entry: T) -> u64 {
         let value = self.handle.encode(&entry);
         let mut state = self.handle.lock();
-        if state.is_withheld {
-            // The entry would be dropped anyway, and a read of the head would end the flow before its undo.
-            return 0;
-        }
         let head = state.head();
         if head.closed {
             state.refuse(Failure::coded(409, CONFLICT, "the log is closed"));

@@ -61,8 +61,8 @@ impl Flow {
     /// ([`abide_model::limits::KEY_WAITERS_MAX`]).
     ///
     /// [`Terminal`] with code 403 if another handler changes the object so that `authorize` refuses the flow's caller. The
-    /// flow can still undo its steps. `self` keeps its value from before the wait, and its changes are dropped. A read of a
-    /// [`crate::Map`] or [`crate::Log`], or another wait, ends the flow.
+    /// flow can still undo its steps. `self` keeps its value from before the wait. A change of it, a read of a
+    /// [`crate::Map`] or [`crate::Log`], or another wait ends the flow with 403, so send a turn to change the object.
     ///
     /// [`Terminal`] with code 500 inside a step, if `object` is a copy, or if a variable holds a [`crate::Map`] or
     /// [`crate::Log`] that the flow has taken out of its field.

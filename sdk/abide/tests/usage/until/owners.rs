@@ -24,6 +24,13 @@ fn note(cx: &Flow, line: String) {
     cx.object::<Diary>("main").note(line).send();
 }
 
+#[derive(Serialize, Deserialize)]
+enum SafeChange {
+    Field,
+    Entry,
+    Deletion,
+}
+
 #[object(authorize = Self::allows)]
 struct Safe {
     owner: String,
@@ -56,23 +63,34 @@ impl Safe {
     /// Empties the safe whatever the wait returns.
     async fn take_ten(&mut self, cx: &mut Flow) -> Result<(), Terminal> {
         let code = cx.until(self, |safe| safe.gold >= 10).await.err().map(|error| error.code);
-        let seen = std::mem::take(&mut self.gold);
-        self.visits.push("taker".to_owned());
         // The next attempt replays the decision.
         cx.sleep(HOUR).await?;
-        let is_saved = cx.save().await.is_ok();
-        note(cx, format!("error {code:?}, gold {seen}, saved {is_saved}"));
+        note(cx, format!("error {code:?}, gold {}", self.gold));
+        cx.save().await?;
+
+        let taken = std::mem::take(&mut self.gold);
+        note(cx, format!("paid {taken}"));
+        cx.save().await?;
+        self.visits.push("taker".to_owned());
         Ok(())
     }
 
-    async fn wait_and_delete(&mut self, cx: &mut Flow) {
+    async fn wait_and_change(&mut self, cx: &mut Flow, change: SafeChange) {
         let _ = cx.until(self, |safe| safe.gold >= 10).await;
-        cx.delete();
+        note(cx, "changed".to_owned());
+        match change {
+            SafeChange::Field => self.gold = 0,
+            SafeChange::Entry => {
+                self.visits.push("taker".to_owned());
+            }
+            SafeChange::Deletion => cx.delete(),
+        }
     }
 
     async fn wait_and_read(&mut self, cx: &mut Flow, is_in_step: bool) -> Result<(), Terminal> {
         let _ = cx.until(self, |safe| safe.gold >= 10).await;
         note(cx, "undone".to_owned());
+        cx.save().await?;
         let paper = if is_in_step {
             let papers = &self.papers;
             cx.run("read", || async { Ok(papers.get(&1)) }).await?
@@ -131,7 +149,7 @@ async fn former_owner_gets_403_and_neither_sees_nor_changes_the_state(world: Wor
     ada.object::<Safe>("a").take_ten().send().await.unwrap();
     fill(&world, "bob", 50).await;
     assert_eq!(final_contents(&world).await, (50, 2));
-    assert_eq!(diary(&world), ["error Some(403), gold 3, saved false"]);
+    assert_eq!(diary(&world), ["error Some(403), gold 3"]);
 }
 
 #[abide::test(bind(Safe, Diary), crash_at_every_commit)]
@@ -140,7 +158,7 @@ async fn hand_over_ends_the_wait_although_its_condition_is_false(world: World) {
     ada.object::<Safe>("a").take_ten().send().await.unwrap();
     fill(&world, "bob", 4).await;
     assert_eq!(final_contents(&world).await, (4, 2));
-    assert_eq!(diary(&world), ["error Some(403), gold 3, saved false"]);
+    assert_eq!(diary(&world), ["error Some(403), gold 3"]);
 }
 
 #[abide::test(bind(Safe, Diary), crash_at_every_commit)]
@@ -150,7 +168,7 @@ async fn owner_that_keeps_access_continues(world: World) {
     fill(&world, "ada", 4).await;
     fill(&world, "ada", 50).await;
     assert_eq!(final_contents(&world).await, (0, 4));
-    assert_eq!(diary(&world), ["error None, gold 50, saved true"]);
+    assert_eq!(diary(&world), ["error None, gold 50", "paid 50"]);
 }
 
 #[abide::test(bind(Safe, Diary))]
@@ -159,7 +177,7 @@ async fn trusted_caller_continues_under_the_next_owner(world: World) {
     world.client().object::<Safe>("a").take_ten().send().await.unwrap();
     fill(&world, "bob", 50).await;
     assert_eq!(final_contents(&world).await, (0, 3));
-    assert_eq!(diary(&world), ["error None, gold 50, saved true"]);
+    assert_eq!(diary(&world), ["error None, gold 50", "paid 50"]);
 }
 
 #[abide::test(bind(Safe, Diary), crash_at_every_commit)]
@@ -173,11 +191,15 @@ async fn flow_that_hands_its_object_over_continues(world: World) {
 }
 
 #[abide::test(bind(Safe, Diary))]
-async fn former_owner_does_not_delete_the_object(world: World) {
-    let ada = open_for_ada(&world).await;
-    ada.object::<Safe>("a").wait_and_delete().send().await.unwrap();
-    fill(&world, "bob", 50).await;
-    assert_eq!(final_contents(&world).await, (50, 2));
+async fn former_owner_that_changes_the_object_fails_without_its_last_messages(world: World) {
+    for (key, change) in [("a", SafeChange::Field), ("b", SafeChange::Entry), ("c", SafeChange::Deletion)] {
+        let ada = open_for_ada(&world).await;
+        let sent = ada.object::<Safe>("a").wait_and_change(change).idempotency_key(key).send().await.unwrap();
+        fill(&world, "bob", 50).await;
+        assert_fails(world.client().invocation(sent.id).attach::<()>().await, "are dropped");
+    }
+    assert_eq!(final_contents(&world).await, (50, 6));
+    assert!(diary(&world).is_empty());
 }
 
 #[abide::test(bind(Safe, Diary))]

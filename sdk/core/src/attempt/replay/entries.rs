@@ -271,9 +271,7 @@ impl Replay {
 
     /// Emits the output of a running step.
     pub(crate) fn stream(&mut self, change: CollectionChange) {
-        if !self.has_lost_access {
-            self.emit_entries(Code::STEP_OUTPUT, &WriteEntries { changes: vec![change] });
-        }
+        self.emit_entries(Code::STEP_OUTPUT, &WriteEntries { changes: vec![change] });
     }
 
     fn emit_entries(&mut self, code: Code, write: &WriteEntries) {

@@ -371,7 +371,8 @@ impl Replay {
     /// Returns the message that names the false conditions of other flows, for a flow that ends with `instance`.
     #[inline]
     pub(in crate::attempt) fn still_waiting(&self, instance: &dyn Instance) -> Option<RawMessage> {
-        let others = &self.key_waits.as_ref()?.others;
+        // The `instance` of a refused flow is outdated.
+        let others = &self.key_waits.as_ref().filter(|_| !self.has_lost_access)?.others;
         let mut waits = Vec::new();
         instance.visit(&mut |object| waits = false_waits(others, object));
         (!waits.is_empty()).then(|| RawMessage::new(Code::STILL_WAITING, &StillWaiting { waits }))

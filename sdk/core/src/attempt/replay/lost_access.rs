@@ -1,13 +1,10 @@
 //! Keeps a flow from its object once its caller has lost access during `cx.until`.
 //!
 //! The wait returns 403, and the flow continues, so that it can undo its steps. It still has the `self` that it left,
-//! and never loads the later state.
+//! and never loads the later state. It ends with 403 as soon as it needs the object: for a change, a deletion, the
+//! entries of a collection or another wait.
 //!
-//! | afterwards, the flow | result |
-//! |---|---|
-//! | changes `self`, or deletes or erases its object | The change is dropped, and `cx.save()` returns 403. |
-//! | needs stored entries of a collection | It ends, because they now belong to the next owner. |
-//! | waits in `cx.until` again | It ends, because a loop around the wait would hold the key for ever. |
+//! Its messages since the last await then end with it. A refund must not commit without the change that records it.
 //!
 //! A refused flow never frees the key again, so [`GATE`] always refers to the last `KeyRelease` of its journal.
 
@@ -15,6 +12,8 @@ use abide_model::command::Next;
 use abide_model::protocol::Failure;
 
 use super::Replay;
+use crate::fields::Fields;
+use crate::state::capture::StateReport;
 
 /// Marks a flow whose caller was refused. A replay cannot derive that, because the function may have changed.
 pub(super) const GATE: &str = "$abide.access lost";
@@ -25,11 +24,6 @@ pub(super) fn lost_access() -> Failure {
 }
 
 impl Replay {
-    #[inline]
-    pub(in crate::attempt) fn has_lost_access(&self) -> bool {
-        self.has_lost_access
-    }
-
     /// Journals the refusal, and cuts the flow's collections off from the store.
     #[cold]
     pub(super) fn withdraw_access(&mut self) {
@@ -40,12 +34,21 @@ impl Replay {
         }
     }
 
-    /// Ends a refused flow whose code needs its object. The messages that it has sent so far may undo its steps, so they
-    /// commit.
+    /// Ends a refused flow if its code has changed `self`, which it now encodes as `fields`.
+    #[cold]
+    pub(super) fn refuse_changes(&mut self, fields: &Fields, report: &StateReport) {
+        let has_changed_entries = report.collections.iter().any(|collection| collection.lock().is_due());
+        if has_changed_entries || fields != self.state.seen() {
+            self.end_without_access();
+        }
+    }
+
+    /// Ends a refused flow whose code needs its object.
     #[cold]
     pub(super) fn end_without_access(&mut self) {
         assert!(self.has_lost_access, "only a refused flow ends here");
-        self.settle();
-        self.fail(lost_access(), Some(Next::Fail(true)));
+        let text = "the flow has used its object after its caller lost access in `cx.until`, so its changes and \
+                    messages since the last `.await` are dropped: after that 403, send a turn to change the object";
+        self.fail(Failure::new(403, text), Some(Next::Fail(true)));
     }
 }

@@ -7,7 +7,6 @@ use abide_model::protocol::{Code, Failure, RawMessage};
 
 use super::{RefusedState, StateTracker};
 use crate::attempt::replay::Replay;
-use crate::attempt::replay::lost_access::lost_access;
 use crate::collection::handle::{CollectionHandle, take_changes};
 use crate::fields::{Fields, StateError};
 use crate::state::capture::{StateReport, refused_write};
@@ -91,10 +90,6 @@ fn state_bytes(fields: &Fields) -> u64 {
 
 impl Replay {
     pub(crate) fn begin_save(&mut self) {
-        if self.has_lost_access {
-            self.state.save = SavePhase::Refused(lost_access());
-            return;
-        }
         self.state.save = SavePhase::Begun;
         self.state.saves = self.state.saves.saturating_add(1);
         self.note_unseen_save();
