@@ -94,6 +94,11 @@ impl Device {
         self.status_changes += 1;
     }
     // ANCHOR_END: presence
+
+    /// Takes the timers and heartbeats that the previous release has stored. A message without a handler would block its
+    /// device.
+    #[handler(private, was = "heartbeat")]
+    fn go_offline(&mut self, _cx: &mut Turn) {}
 }
 
 impl Device {

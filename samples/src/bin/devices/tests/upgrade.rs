@@ -1,8 +1,8 @@
-//! Follows the changelog's steps on the data of the previous release, in which heartbeats set a timer.
+//! Starts on the data of the previous release, in which heartbeats set a timer.
 
 use std::sync::Arc;
 
-use abide::testing::{OperatorOrder, World};
+use abide::testing::World;
 
 use super::{MINUTE, offline};
 use crate::device::Device;
@@ -39,11 +39,7 @@ async fn device_stored_as_online_is_offline_until_it_connects(world: World) {
     world.deploy(server(Arc::new(LogPager)).into_world()).await;
     world.advance(MINUTE).await;
     assert_eq!(offline(&client).await, ["a"]);
-
-    // The timer has no handler now, so it waits at the head of the device's mailbox.
-    let [timer] = &world.unfinished()[..] else { panic!("{:?}", world.unfinished()) };
-    assert_eq!(timer.summary.target_handler_name, "go_offline");
-    world.control(timer.summary.id.parse().unwrap(), OperatorOrder::Kill).await.unwrap();
+    assert!(world.unfinished().is_empty());
 
     let _room = client.object::<Device>("a").connections().join(()).await.unwrap();
     world.advance(MINUTE).await;
