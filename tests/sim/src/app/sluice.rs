@@ -17,10 +17,11 @@ impl Sluice {
     /// Waits up to `wait_ms` for each of the `rises`. Its own writes may end the waits of other flows.
     async fn pass(&mut self, cx: &mut Flow, plan: (Vec<u64>, u64)) {
         let (rises, wait_ms) = plan;
+        let patience = Duration::from_millis(wait_ms);
         for rise in rises {
             let wanted = self.level + rise;
-            let has_risen = cx.until(self, move |sluice| sluice.level >= wanted);
-            if cx.timeout(Duration::from_millis(wait_ms), has_risen).await.is_err() {
+            let waited = cx.timeout(patience, cx.until(self, move |sluice| sluice.level >= wanted)).await;
+            if waited.is_err() {
                 self.level += 1;
                 return;
             }
