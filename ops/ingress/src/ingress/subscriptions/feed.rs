@@ -158,7 +158,7 @@ impl Subscriber {
             state.admit_visitor(routed.directory, open_route, Some(0))?;
         }
         if let Err(PathError::UnknownService(service)) = &route {
-            routed.caller.check_service(service)?;
+            routed.caller.check_service(service).map_err(IngressError::from)?;
         }
         let path = match route.map_err(IngressError::from)? {
             IngressRoute::Index(path) => {

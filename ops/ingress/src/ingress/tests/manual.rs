@@ -37,11 +37,12 @@ fn form(route: &IngressRoute<'_>) -> usize {
         IngressRoute::Transaction(_) => 14,
         IngressRoute::Batch(_) => 15,
         IngressRoute::Retention { .. } => 16,
+        IngressRoute::LiveSet => 17,
         IngressRoute::Ready => FORMS - 1,
     }
 }
 
-const FORMS: usize = 18;
+const FORMS: usize = 19;
 
 #[test]
 fn documented_routes_exist_and_cover_every_form() {
