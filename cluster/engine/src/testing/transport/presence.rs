@@ -18,6 +18,8 @@ struct WorldMember {
     /// Gives the member the same id in every process of the world.
     secret: String,
     newest: watch::Receiver<Bytes>,
+    /// The process that has admitted the member. It may crash before the member's task first runs.
+    incarnation: u64,
 }
 
 pub(super) async fn join(
@@ -31,6 +33,7 @@ pub(super) async fn join(
         request,
         secret: format!("secret-of-{}", transport.shared.next_key()),
         newest,
+        incarnation: transport.shared.incarnation(),
     };
     let room = member.enter().await?;
     let id = room.id.clone();
@@ -65,6 +68,7 @@ impl WorldMember {
 
         let joined = self.transport.ask(|local| local.join_with_secret(request.clone(), value.clone(), secret.clone()));
         let (room, _) = joined.await?;
+        self.incarnation = self.transport.shared.incarnation();
         Ok(room)
     }
 
@@ -80,13 +84,12 @@ impl WorldMember {
 
     /// Forwards values and lists. Returns `true` after a crash, and `false` if the room has ended.
     async fn serve_until_crash(&mut self, mut room: JoinedRoom, lists: &watch::Sender<ListResult>) -> bool {
-        let incarnation = self.transport.shared.incarnation();
         loop {
             tokio::select! {
                 biased;
                 // A crash drops the node's side of the room, which wakes this task.
                 list = room.lists.next() => match list {
-                    _ if self.transport.shared.incarnation() != incarnation => return true,
+                    _ if self.transport.shared.incarnation() != self.incarnation => return true,
                     Some(list) => lists.send_modify(|newest| *newest = list),
                     None => return false,
                 },
