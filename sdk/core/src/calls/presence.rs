@@ -129,7 +129,7 @@ pub struct Member<Info, Value> {
 }
 
 /// A member with its JSON, as a transport lists it.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct ListedMember {
     pub(super) id: String,
     info: Box<RawValue>,

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
 use super::link::Link;
-use super::rooms::Connection;
+use super::rooms::{Connection, LocalRoom};
 use super::{GRACE, MemberChanges, Presence, checked_json};
 use crate::changes::Changes;
 use crate::cluster::wire::{MemberEvent, MemberState, RoomKey};
@@ -47,6 +47,7 @@ pub struct Membership {
     connection: Arc<Connection>,
     /// The version of the list at the last result of [`Membership::next`].
     seen: Option<u64>,
+    has_whole_list: bool,
 }
 
 impl<T: Into<EngineError>> From<T> for MembershipEnd {
@@ -76,7 +77,12 @@ impl Presence {
         let state = MemberState { id: id.clone(), info, value, sequence };
         let connection = Arc::new(Connection { room, id, has_lease, end: OnceLock::new(), ended: Changes::new() });
         let link = self.link(partition);
-        let membership = Membership { link: Arc::clone(&link), connection: Arc::clone(&connection), seen: None };
+        let membership = Membership {
+            link: Arc::clone(&link),
+            connection: Arc::clone(&connection),
+            seen: None,
+            has_whole_list: false,
+        };
         {
             let mut rooms = link.rooms.lock();
             rooms.add(&connection, state, turn);
@@ -93,7 +99,7 @@ impl Presence {
         let check = AccessCheck { presence: self.clone(), link, connection, partition, invoke };
         self.spawn(check.run(subscription));
         let listed = async move {
-            let first = timeout(LIST_TIMEOUT, membership.read(None, None)).await;
+            let first = timeout(LIST_TIMEOUT, read_room(&membership.link, &membership.connection, |_| Some(()))).await;
             first.map_err(|_| Refusal::NotLeader)??;
             Ok(membership)
         };
@@ -107,21 +113,35 @@ impl Membership {
         &self.connection.id
     }
 
-    /// Returns the whole list at first, and then waits for changes. Dropping the future loses none.
+    /// Returns all members at first, and then waits for changes. Dropping the future loses none.
+    ///
+    /// A new leader may not know all members yet. Its first list then only adds to the one that a reconnecting client
+    /// has, and a whole one follows.
     ///
     /// # Errors
     /// The end of the membership, on every call from then on.
     pub async fn next(&mut self) -> Result<Arc<MemberChanges>, MembershipEnd> {
-        let (changes, version) = self.read(self.seen, self.seen).await?;
-        self.seen = Some(version);
-        Ok(changes)
+        let Self { link, connection, seen, has_whole_list } = self;
+        let read = |room: &mut LocalRoom| {
+            let needs_whole_list = room.is_complete && !*has_whole_list;
+            let previous = seen.replace(room.list.version());
+            if !needs_whole_list && previous == *seen {
+                return None;
+            }
+            *has_whole_list = room.is_complete;
+            Some(room.list.changes_since((!needs_whole_list).then_some(previous.unwrap_or(0))))
+        };
+        read_room(link, connection, read).await
     }
 
-    /// Like [`Self::next`], but always returns the whole list.
+    /// Like [`Self::next`], but always returns all known members.
     pub(crate) async fn next_list(&mut self) -> Result<Arc<MemberChanges>, MembershipEnd> {
-        let (list, version) = self.read(self.seen, None).await?;
-        self.seen = Some(version);
-        Ok(list)
+        let Self { link, connection, seen, .. } = self;
+        let read = |room: &mut LocalRoom| {
+            let previous = seen.replace(room.list.version());
+            (previous != *seen).then(|| room.list.changes_since(None))
+        };
+        read_room(link, connection, read).await
     }
 
     /// Returns a function that replaces the member's value. It ignores one that is too large or no JSON.
@@ -135,26 +155,31 @@ impl Membership {
             });
         }
     }
+}
 
-    /// Waits until the list has this member and another version than `seen`. Returns its changes after `since`, and that
-    /// version.
-    async fn read(&self, seen: Option<u64>, since: Option<u64>) -> Result<(Arc<MemberChanges>, u64), MembershipEnd> {
-        loop {
-            let mut changes = {
-                let mut rooms = self.link.rooms.lock();
-                if let Some(end) = self.connection.end.get() {
-                    return Err(end.clone());
-                }
-                let room = rooms.room(&self.connection.room).expect("a room outlasts its open connections");
-                let version = room.list.version();
-                if room.has_list && room.list.contains(self.id()) && seen != Some(version) {
-                    return Ok((room.list.changes_since(since), version));
-                }
-                room.changes.watch()
-            };
-            // The room goes only after its connections have ended.
-            let _ = changes.changed().await;
-        }
+/// Waits until the room lists the member and `read` finds something in it.
+async fn read_room<T>(
+    link: &Link,
+    connection: &Connection,
+    mut read: impl FnMut(&mut LocalRoom) -> Option<T>,
+) -> Result<T, MembershipEnd> {
+    loop {
+        let mut changes = {
+            let mut rooms = link.rooms.lock();
+            if let Some(end) = connection.end.get() {
+                return Err(end.clone());
+            }
+            let room = rooms.room(&connection.room).expect("a room outlasts its open connections");
+            if room.has_list
+                && room.list.contains(&connection.id)
+                && let Some(found) = read(room)
+            {
+                return Ok(found);
+            }
+            room.changes.watch()
+        };
+        // The room goes only after its connections have ended.
+        let _ = changes.changed().await;
     }
 }
 

@@ -42,6 +42,8 @@ pub(super) struct LocalRoom {
     pub(super) list: MemberList,
     /// Whether `list` has been whole once.
     pub(super) has_list: bool,
+    /// Whether that list has come from a settled leader, and so lacks no member.
+    pub(super) is_complete: bool,
     /// Wakes the readers.
     pub(super) changes: Changes,
     turn: Option<String>,
@@ -71,6 +73,7 @@ impl LocalRooms {
             own: BTreeMap::new(),
             list: MemberList::default(),
             has_list: false,
+            is_complete: false,
             changes: Changes::new(),
             turn,
         });
@@ -159,6 +162,7 @@ impl LocalRooms {
         let Some(room) = self.rooms.get_mut(&changes.room) else { return };
         room.list.apply(changes);
         room.has_list |= changes.is_whole;
+        room.is_complete |= changes.is_whole && changes.is_settled;
         room.changes.notify();
         for newer in &changes.members {
             if let Some(member) = room.own.get_mut(&newer.id).filter(|own| own.state.sequence < newer.sequence) {

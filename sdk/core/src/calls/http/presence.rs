@@ -18,7 +18,7 @@ use serde_json::value::RawValue;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use self::connection::RoomConnection;
+use self::connection::{RoomConnection, Roster};
 use super::events::{self, RECONNECT_PAUSE};
 use super::{HttpTransport, path, rejected, with_headers};
 use crate::transport::{BoxStream, JoinedRoom, OutgoingRequest, TransportError};
@@ -80,7 +80,7 @@ pub(super) async fn join(
 ) -> Result<JoinedRoom, TransportError> {
     let newest = watch::Sender::new(NumberedValue { sequence: 0, json: value });
     let member = HttpMember { transport, request, secret: random_secret(), newest: newest.clone() };
-    let connection = member.connect().await?;
+    let connection = member.connect(Roster::default()).await?;
     let id = connection.own_id().to_owned();
 
     let (lists, reader) = watch::channel(Ok(connection.list()));
@@ -101,7 +101,7 @@ pub(super) async fn join(
 
 impl HttpMember {
     /// Joins with the newest value, and waits for the first list.
-    async fn connect(&self) -> Result<RoomConnection, TransportError> {
+    async fn connect(&self, roster: Roster) -> Result<RoomConnection, TransportError> {
         let value = self.newest.borrow().clone();
         let input = &self.request.input;
         let argument = if input.is_empty() { None } else { Some(raw_json(input)?) };
@@ -109,7 +109,7 @@ impl HttpMember {
         let body = to_body(&JoinBody { subscriptions: [subscription] });
 
         let events = events::open(&self.transport, self.post("live"), body, "presence").await?;
-        RoomConnection::start(events).await
+        RoomConnection::start(events, roster).await
     }
 
     /// Serves one connection after another. Returns the refusal that ends the membership.
@@ -123,8 +123,7 @@ impl HttpMember {
                 return error;
             }
 
-            drop(connection);
-            connection = match self.reconnect().await {
+            connection = match self.reconnect(connection.into_roster()).await {
                 Ok(connection) => connection,
                 Err(refusal) => return refusal,
             };
@@ -132,11 +131,11 @@ impl HttpMember {
     }
 
     /// Retries without a limit, because a program cannot notice the end of a room that it does not read.
-    async fn reconnect(&self) -> Result<RoomConnection, TransportError> {
+    async fn reconnect(&self, roster: Roster) -> Result<RoomConnection, TransportError> {
         let mut pause = RECONNECT_PAUSE;
         loop {
             sleep(pause).await;
-            match self.connect().await {
+            match self.connect(roster.clone()).await {
                 Err(error) if events::is_transient(&error) => pause = PAUSE_MAX.min(2 * pause),
                 connected => return connected,
             }

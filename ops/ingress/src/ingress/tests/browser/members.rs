@@ -18,11 +18,24 @@ async fn set(site: &Site, token: &str, secret: &str, sequence: u64, value: Json)
     site.ingress.request_as(token, "POST /restate/live/set", &body.to_string()).await.status
 }
 
+async fn end_of(room: &mut EventReader) -> Json {
+    loop {
+        let event = room.next().await.unwrap();
+        if event.name == "error" {
+            return event.data;
+        }
+    }
+}
+
 #[tokio::test]
-async fn member_gets_the_whole_list_and_then_single_changes() {
+async fn member_gets_the_whole_list_once_the_leader_is_settled_and_then_single_changes() {
     let site = Site::open().await;
     let mut first = site.subscribe(&[], join(SECRET, 1)).await;
-    let listed = first.data().await;
+    let mut listed = first.data().await;
+    if listed["isWhole"] == false {
+        let partial = std::mem::replace(&mut listed, first.data().await);
+        assert_eq!(partial["changed"], listed["changed"]);
+    }
     let own = json!({ "id": listed["me"], "info": "guest", "value": 1 });
     assert_eq!(listed, json!({ "id": "1", "me": own["id"], "isWhole": true, "changed": [own], "left": [] }));
 
@@ -43,11 +56,11 @@ async fn second_connection_of_a_member_keeps_its_id_and_its_newest_value() {
     let mut first = site.subscribe(&[], join(SECRET, 1)).await;
     let id = first.data().await["me"].take();
     assert_eq!(set(&site, "", SECRET, 1, json!(2)).await, 204);
-    first.data().await;
+    while first.data().await["changed"][0]["value"] != 2 {}
 
     let mut second = site.subscribe(&[], join(SECRET, 1)).await;
     assert_eq!(second.data().await["changed"], json!([{ "id": id, "info": "guest", "value": 2 }]));
-    assert_eq!(first.data().await["status"], 503);
+    assert_eq!(end_of(&mut first).await["status"], 503);
 }
 
 #[tokio::test]
@@ -61,7 +74,7 @@ async fn stranger_with_the_secret_of_a_member_cannot_set_its_value() {
     assert_eq!(set(&site, &eve, SECRET, 1, json!(6)).await, 404);
     assert_eq!(set(&site, "", SECRET, 1, json!(6)).await, 401);
     assert_eq!(set(&site, &ada, SECRET, 1, json!(7)).await, 204);
-    assert_eq!(room.data().await["changed"][0]["value"], 7);
+    while room.data().await["changed"][0]["value"] != 7 {}
 }
 
 #[tokio::test]
@@ -73,11 +86,12 @@ async fn banned_member_is_removed_and_cannot_return() {
     let id = banned.data().await["me"].take();
     let mut room = join_as(&site, &ada).await;
     room.data().await;
-    banned.data().await;
 
     site.change("a/ban", r#""eve""#).await;
-    assert_eq!(banned.data().await["status"], 403);
-    assert_eq!(room.data().await["left"], json!([id]));
+    assert_eq!(end_of(&mut banned).await["status"], 403);
+    let is_gone =
+        |event: Json| event["left"] == json!([id]) || event["isWhole"] == true && event["changed"][1].is_null();
+    while !is_gone(room.data().await) {}
     assert_eq!(set(&site, &eve, SECRET, 1, json!(6)).await, 404);
     assert_eq!(join_as(&site, &eve).await.data().await["status"], 403);
 }

@@ -24,8 +24,8 @@ pub(super) struct RoomConnection {
 }
 
 /// The room as the events so far describe it.
-#[derive(Default)]
-struct Roster {
+#[derive(Clone, Default)]
+pub(super) struct Roster {
     own_id: String,
     members: Vec<ListedMember>,
 }
@@ -53,11 +53,16 @@ struct ErrorEvent {
 }
 
 impl RoomConnection {
-    /// Waits for the first list, which a node sends once it has admitted the member.
-    pub(super) async fn start(body: Incoming) -> Result<Self, TransportError> {
-        let mut connection = Self { body, buffer: BytesMut::new(), roster: Roster::default() };
+    /// Waits for the first list, which a node sends once it has admitted the member. `roster` is that of the previous
+    /// connection, because a new leader's list only adds to it.
+    pub(super) async fn start(body: Incoming, roster: Roster) -> Result<Self, TransportError> {
+        let mut connection = Self { body, buffer: BytesMut::new(), roster };
         connection.next_change().await?;
         Ok(connection)
+    }
+
+    pub(super) fn into_roster(self) -> Roster {
+        self.roster
     }
 
     pub(super) fn own_id(&self) -> &str {
