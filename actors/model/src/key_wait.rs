@@ -41,8 +41,8 @@ pub struct KeyRelease {
     /// and a replay needs them for the code before this entry.
     #[prost(message, repeated, tag = "3")]
     pub fields: Vec<FieldChange>,
-    /// Whether `authorize` refuses the flow's caller on these fields. The flow has then handed its object over itself,
-    /// and continues without a further check.
+    /// Whether `authorize` withholds the flow's result from its caller on these fields. The flow has then handed its
+    /// object over itself, or has already received its refusal, so this wait does not check the caller.
     #[prost(bool, tag = "4")]
     pub excludes_caller: bool,
 }

@@ -152,8 +152,8 @@ impl Binder {
     async fn await_turn(&mut self, cx: &mut Flow, input: BinderInput) -> Result<BinderView, Terminal> {
         let span = if let BinderAction::AwaitTurn(span) = input.action { span } else { TIMEOUT };
         let before = self.written;
-        let waited = cx.timeout(span, cx.until(self, move |binder| binder.written != before)).await;
-        let has_changed = waited.ok().transpose()?.is_some();
+        // The 403 after a hand-over counts as a change too, and the flow's write must still commit.
+        let has_changed = cx.timeout(span, cx.until(self, move |binder| binder.written != before)).await.is_ok();
         let is_deleted = self.written == 0;
         if self.written != before + usize::from(has_changed) && !is_deleted {
             return Err(Terminal::new(500, "the wait has missed a change"));

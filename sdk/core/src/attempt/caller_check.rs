@@ -12,7 +12,11 @@ use crate::executable::Executable;
 use crate::fields::{Fields, StateError};
 use crate::polling;
 
-/// Decides whether the caller of a flow could start it on another state.
+/// A caller receives the result of its own call if the function allows one of these. The engine's `check_result` asks
+/// the same, so a function that only refuses new calls ends no wait.
+const RESULT_OPERATIONS: [AccessOperation; 2] = [AccessOperation::Invoke, AccessOperation::Attach];
+
+/// Decides whether the caller of a flow could receive its result on another state.
 pub struct CallerCheck {
     /// The current code, which decides even if the flow runs on a kept version.
     pub code: Arc<dyn Executable>,
@@ -27,22 +31,27 @@ pub struct CallerCheck {
 }
 
 impl CallerCheck {
-    fn request(&self, has_state: bool) -> AccessRequest<'_> {
-        AccessRequest::new(AccessOperation::Invoke, &self.key, &self.handler_name, &self.headers, has_state)
+    fn request(&self, operation: AccessOperation, has_state: bool) -> AccessRequest<'_> {
+        AccessRequest::new(operation, &self.key, &self.handler_name, &self.headers, has_state)
     }
 
     /// Returns whether the caller is allowed on a stored state. Runs user code, whose reads are not journaled.
     pub(super) fn allows(&self, fields: &Fields, entries: Option<&EntrySource>) -> Result<bool, StateError> {
         polling::outside(|| {
             let instance = EntrySource::attach(entries, || self.code.instantiate(fields))?;
-            Ok(instance.authorize(self.handler, &self.request(!fields.is_empty())))
+            let allows = |operation| instance.authorize(self.handler, &self.request(operation, !fields.is_empty()));
+            Ok(RESULT_OPERATIONS.into_iter().any(allows))
         })
     }
 
     /// Returns whether the caller is refused on the `object` that another handler has written, or `None` if that has
     /// another type. Runs user code.
     pub(super) fn refuses_on(&self, object: &dyn Any) -> Option<bool> {
-        let is_allowed = self.code.authorize_object(object, self.handler, &self.request(true))?;
-        Some(!is_allowed)
+        for operation in RESULT_OPERATIONS {
+            if self.code.authorize_object(object, self.handler, &self.request(operation, true))? {
+                return Some(false);
+            }
+        }
+        Some(true)
     }
 }

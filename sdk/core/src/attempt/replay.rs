@@ -23,7 +23,6 @@ mod history;
 mod inner;
 mod key_waits;
 mod last_retries;
-mod lost_access;
 mod lost_steps;
 mod mistakes;
 mod observation;
@@ -157,8 +156,6 @@ pub(crate) struct Replay {
     object_borrow: Option<ObjectBorrow>,
     entries: FlowEntries,
     key_waits: Option<Box<KeyWaits>>,
-    /// See [`lost_access`].
-    has_lost_access: bool,
     errors: Option<Box<errors::ReceivedErrors>>,
     steps: StepStarts,
     postponed: Postponements,
@@ -228,7 +225,6 @@ impl Replay {
             object_borrow: None,
             entries: FlowEntries::default(),
             key_waits: None,
-            has_lost_access: false,
             errors: None,
             steps: StepStarts::default(),
             postponed: Postponements::default(),
@@ -434,10 +430,6 @@ impl Replay {
 
     /// Ends the journal. `still_waiting` describes the final state, so it follows all writes.
     pub(super) fn end(&mut self, result: HandlerResult, still_waiting: Option<RawMessage>) {
-        let removal = self.outgoing.removal_mut();
-        if self.has_lost_access && result.is_ok() && (removal.deletes_object || removal.erases_own_key) {
-            return self.end_without_access();
-        }
         let result = match result {
             Ok(content) => OutputResult::Value(Value { content }),
             Err(failure) => OutputResult::Failure(self.outgoing.inherit_metadata(failure)),

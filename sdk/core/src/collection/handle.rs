@@ -85,8 +85,6 @@ pub(crate) struct CollectionState {
     pub(crate) field: Option<String>,
     /// Whether it belongs to the struct of a shared flow, which reads [`CollectionHandle::current`] in its place.
     pub(crate) is_followed: bool,
-    /// Whether it belongs to a flow whose caller has lost access, so that a query ends that flow.
-    is_withheld: bool,
     /// Present while the collection has changes.
     saved: Option<SavedContents>,
 }
@@ -342,18 +340,11 @@ impl CollectionState {
     pub(super) fn query(&self, kind: QueryKind, from: Bytes, to: Bytes, limit: u32) -> EntryAnswer {
         let Some(id) = self.id else { return EntryAnswer::default() };
         let query = EntryQuery { kind: kind.into(), id, from, to, limit };
-        let replay = if self.is_withheld { scope::current() } else { scope::journaling() };
-        if let Some(replay) = replay {
+        if let Some(replay) = scope::journaling() {
             return replay.borrow_mut().read_entries(query);
         }
         let Some(source) = &self.source else { panic!("the entries of collection {id} are not available here") };
         source.answer(&query).unwrap_or_else(|error| panic!("{error}"))
-    }
-
-    /// Cuts it off from the stored entries, also for the code of steps.
-    pub(crate) fn withhold(&mut self) {
-        self.is_withheld = true;
-        self.source = None;
     }
 
     pub(crate) fn head(&mut self) -> CollectionHead {

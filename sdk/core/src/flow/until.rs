@@ -60,9 +60,9 @@ impl Flow {
     /// [`Terminal`] with code 409 if the flow is cancelled, and with 429 if 128 flows of the object already wait
     /// ([`abide_model::limits::KEY_WAITERS_MAX`]).
     ///
-    /// [`Terminal`] with code 403 if another handler changes the object so that `authorize` refuses the flow's caller. The
-    /// flow can still undo its steps. `self` keeps its value from before the wait. A change of it, a read of a
-    /// [`crate::Map`] or [`crate::Log`], or another wait ends the flow with 403, so send a turn to change the object.
+    /// [`Terminal`] with code 403, whatever the condition says, if another handler changes the object so that `authorize`
+    /// withholds the flow's result from its caller. As after a cancellation, `self` is current and the flow can undo its
+    /// work. That code sees and changes the next owner's state.
     ///
     /// [`Terminal`] with code 500 inside a step, if `object` is a copy, or if a variable holds a [`crate::Map`] or
     /// [`crate::Log`] that the flow has taken out of its field.
@@ -140,7 +140,9 @@ impl Until<'_> {
     fn resume(&mut self) {
         let Some(loaded) = self.replay.borrow_mut().pass_key_release() else { return };
         loaded.visit(&mut |loaded| self.object.swap(loaded));
-        if self.holds() {
+        // A refusal of the caller has already ended the wait.
+        let is_waiting = self.replay.borrow().has_key_wait();
+        if is_waiting && self.holds() {
             self.replay.borrow_mut().fulfil_key_wait();
         }
     }

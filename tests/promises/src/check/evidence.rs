@@ -181,7 +181,7 @@ impl<'a> ClientEvidence<'a> {
     }
 
     /// Returns whether a key of the operation may have passed to another user after `since`.
-    pub(super) fn may_lose_access(&self, id: usize, since: Duration) -> bool {
+    fn may_lose_access(&self, id: usize, since: Duration) -> bool {
         let operation = &self.history[id];
         self.operations().any(|(other_id, other)| {
             let KeyedAction { key, action: BinderAction::HandOver(owner) } = other.parts[0] else { return false };

@@ -31,10 +31,7 @@ pub(super) fn check(evidence: &ClientEvidence, found: &mut BreachList) {
 fn is_missing(evidence: &ClientEvidence, id: usize) -> bool {
     let operation = &evidence.history[id];
     let may_fail = operation.is_transaction() || operation.must_fail() || evidence.has_rival(id, |_| true);
-    let frees_key = matches!(operation.parts[0].action, BinderAction::AwaitTurn(_));
-    let may_be_refused_later = frees_key && evidence.may_lose_access(id, operation.start());
     !may_fail
-        && !may_be_refused_later
         && !evidence.has_run(id)
         && !evidence.may_be_removed(operation.parts[0].key, BinderMark::Ran(id), Duration::MAX)
 }

@@ -130,9 +130,6 @@ impl Replay {
 
     /// Returns the recorded answer, or reads and journals it. After a failure, every answer is empty.
     pub(crate) fn read_entries(&mut self, query: EntryQuery) -> EntryAnswer {
-        if self.has_lost_access {
-            self.end_without_access();
-        }
         if self.failure.is_some() {
             return EntryAnswer::default();
         }

@@ -14,7 +14,8 @@
 //! Only the future of the wait can reach the object, and the code may have stopped polling it. The attempt therefore
 //! asks for it with a [`KeyProbe`], and keeps the key if there is no answer.
 //!
-//! Before it loads the last segment, the attempt checks its caller on that state ([`super::lost_access`]).
+//! Before it loads the last segment, the attempt checks its caller on that state. A refusal fails only the wait, like a
+//! cancellation. The flow gets the current state all the same, because its undo must be able to write.
 
 use std::any::Any;
 use std::collections::VecDeque;
@@ -26,7 +27,6 @@ use abide_model::error::STATE_MISMATCH;
 use abide_model::key_wait::{KeyRelease, StillWaiting, WaitId};
 use abide_model::protocol::{Code, End, Failure, NotificationId, NotificationResult, RawMessage, Void};
 
-use super::lost_access::{self, lost_access};
 use super::state::writes::changed_fields;
 use super::{ObjectAddress, OpId, OpKind, RecordedCommand, Replay, ResultEvent};
 use crate::attempt::CallerCheck;
@@ -110,6 +110,17 @@ fn state_mismatch(error: StateError) -> Failure {
     Failure::new(u32::from(STATE_MISMATCH.0), error.to_string())
 }
 
+/// Names the gate which proves that the caller was refused after the `KeyRelease` at `index`. A replay cannot derive
+/// that, because the function may have changed.
+fn refusal_gate(index: u32) -> String {
+    format!("$abide.access lost {index}")
+}
+
+/// Lacks the code of a refused request, because that code promises a client that nothing has run.
+fn lost_access() -> Failure {
+    Failure::new(403, "the caller of this flow has lost access to the object while the flow waited in `cx.until`")
+}
+
 impl Replay {
     fn key_wait(&mut self) -> Option<&mut KeyWait> {
         self.key_waits.as_mut()?.wait.as_mut()
@@ -188,9 +199,7 @@ impl Replay {
         condition: WaitCondition,
         place: &'static Location<'static>,
     ) -> Result<OpId, Terminal> {
-        if self.has_lost_access {
-            self.end_without_access();
-        } else if self.state.has_moved_collection() {
+        if self.state.has_moved_collection() {
             let text =
                 "a `Map` or `Log` outside of its field would lose its entries in `cx.until`: put it back or drop it";
             return Err(Terminal::new(500, text));
@@ -246,23 +255,23 @@ impl Replay {
         }
     }
 
-    /// Enters the next segment, and returns its initial object. Runs user code.
+    /// Enters the next segment, and returns its initial object. Runs user code. Returns `None` if the attempt has failed.
     ///
-    /// Returns `None` if the attempt has failed, or if the caller is refused, which ends the wait.
+    /// Ends the wait if the caller is refused on that object.
     pub(crate) fn pass_key_release(&mut self) -> Option<Box<dyn Instance>> {
         let entered = polling::outside(|| self.enter_segment());
-        entered.map_err(|failure| self.fail(failure, None)).ok().flatten()
+        entered.map_err(|failure| self.fail(failure, None)).ok()
     }
 
     /// Returns whether the caller is refused in the segment that the journal's next command begins. Runs user code.
     fn refuses_caller(&self) -> Result<bool, Failure> {
-        let Some(waits) = self.key_waits.as_ref().filter(|waits| waits.later.len() == 1) else { return Ok(false) };
-        if self.has_gate(lost_access::GATE) {
+        if self.has_gate(&refusal_gate(self.journal.next_index())) {
             return Ok(true);
         }
         // A further command shows that an earlier attempt has passed this check.
         let has_continued = self.journal.code_at(1).is_some();
-        let Some(check) = waits.caller.as_ref().filter(|_| !has_continued) else { return Ok(false) };
+        let Some(waits) = self.key_waits.as_ref().filter(|_| !has_continued) else { return Ok(false) };
+        let Some(check) = &waits.caller else { return Ok(false) };
 
         let release = self.journal.peek(0).expect("a KeyRelease is next")?;
         if decode_release(&release)?.excludes_caller {
@@ -272,7 +281,7 @@ impl Replay {
         Ok(!is_allowed)
     }
 
-    fn enter_segment(&mut self) -> Result<Option<Box<dyn Instance>>, Failure> {
+    fn enter_segment(&mut self) -> Result<Box<dyn Instance>, Failure> {
         let is_refused = self.refuses_caller()?;
         let index = self.journal.next_index();
         self.journal.reach(index);
@@ -287,13 +296,6 @@ impl Replay {
             wait.is_unchanged = segment.entries.is_empty() && !self.journal.is_replaying();
         }
         segment.results.into_iter().for_each(|event| self.results.push(event));
-        if is_refused {
-            self.withdraw_access();
-            if let Some(op) = self.key_wait().map(|wait| wait.op) {
-                self.resolve(op, Err(lost_access()));
-            }
-            return Ok(None);
-        }
         self.entries.begin_segment(segment.entries);
         self.restore_segment_state()?;
 
@@ -301,7 +303,18 @@ impl Replay {
         let load = || service.instantiate(self.initial_state());
         let instance = EntrySource::attach(self.entries.source(), load).map_err(state_mismatch)?;
         self.saw_state(&service, instance.as_ref()).map_err(state_mismatch)?;
-        Ok(Some(instance))
+
+        if is_refused {
+            self.commit_gate(&refusal_gate(index));
+            if let Some(op) = self.key_wait().map(|wait| wait.op) {
+                self.resolve(op, Err(lost_access()));
+            }
+        }
+        Ok(instance)
+    }
+
+    pub(crate) fn has_key_wait(&self) -> bool {
+        self.key_waits.as_ref().is_some_and(|waits| waits.wait.is_some())
     }
 
     /// Ends the wait, because its condition holds on the new state.
@@ -371,8 +384,7 @@ impl Replay {
     /// Returns the message that names the false conditions of other flows, for a flow that ends with `instance`.
     #[inline]
     pub(in crate::attempt) fn still_waiting(&self, instance: &dyn Instance) -> Option<RawMessage> {
-        // The `instance` of a refused flow is outdated.
-        let others = &self.key_waits.as_ref().filter(|_| !self.has_lost_access)?.others;
+        let others = &self.key_waits.as_ref()?.others;
         let mut waits = Vec::new();
         instance.visit(&mut |object| waits = false_waits(others, object));
         (!waits.is_empty()).then(|| RawMessage::new(Code::STILL_WAITING, &StillWaiting { waits }))

@@ -282,9 +282,6 @@ impl Replay {
             Ok(state) => state,
             Err(error) => return self.fail(Failure::new(u32::from(STATE_MISMATCH.0), error.to_string()), None),
         };
-        if self.has_lost_access {
-            return self.refuse_changes(&fields, &report);
-        }
         self.state.judge_write(&fields, &mut report);
         if self.is_replaying() && report.collections.iter().any(|collection| collection.lock().is_due()) {
             self.drop_passed_acquires();
@@ -471,9 +468,6 @@ impl Replay {
 
     /// Saves one collection without the other fields.
     pub(crate) fn save_collection(&mut self, collection: &CollectionHandle) {
-        if self.has_lost_access {
-            return self.end_without_access();
-        }
         let mut report = StateReport::default();
         report.collections.push(collection.clone());
         let seen_report = std::mem::take(&mut self.state.seen_report);
