@@ -56,7 +56,7 @@ struct LogUploader<'a> {
     activity: Option<UnchangedIndex>,
     /// A segment whose upload has failed.
     unsent: Option<Segment>,
-    /// The last reading of the clock, while this node leads a group.
+    /// The last reading of the clock, while this node uploads a group.
     reading: Option<ClockReading>,
     /// Steps of the clock that the store does not know yet, oldest first.
     unsent_steps: Vec<LogGap>,
@@ -198,15 +198,17 @@ impl LogUploader<'_> {
         let founded_at = cluster.log_name().unwrap_or_default();
         let mut groups = self.archive.led();
         self.search_ends(repository, founded_at, &groups).await?;
+        // A follower needs a reading too. After a step forward, all groups look overdue to it, and its segment would
+        // hide that step from the next leader.
+        groups.extend(self.overdue(&groups));
         if !groups.is_empty() && self.reading.is_none() {
             self.continue_last_segment(repository, founded_at).await?;
         }
         self.send(repository, founded_at).await?;
-        // A former leader has now read its clock once more. Its successor may find a follower's upload, with new dates.
+        // A node that no longer uploads has now read its clock once more.
         if groups.is_empty() {
             self.reading = None;
         }
-        groups.extend(self.overdue(&groups));
         self.missing.retain(|id, saved| cluster.log_mark(*id).is_some_and(|mark| mark.index == saved.index));
         // During a backlog, the group that lags most goes first.
         groups.sort_by_key(|id| cluster.log_mark(*id).unwrap_or_default().current_at);
