@@ -95,10 +95,13 @@ impl Device {
     }
     // ANCHOR_END: presence
 
-    /// Takes the timers and heartbeats that the previous release has stored. A message without a handler would block its
-    /// device.
-    #[handler(private, was = "heartbeat")]
+    /// Takes the timers that the previous release has stored. A message without a handler would block its device.
+    #[handler(private)]
     fn go_offline(&mut self, _cx: &mut Turn) {}
+
+    /// Likewise for its queued heartbeats.
+    #[handler(private)]
+    fn heartbeat(&mut self, _cx: &mut Turn) {}
 }
 
 impl Device {
