@@ -11,6 +11,7 @@ use crate::guard::Dropped;
 use crate::wire::{Members, Message, SnapshotPoint};
 
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "a box would cost each turn an allocation")]
 pub enum Input {
     /// Stand for election. Sent once after opening to the only voter of a partition.
     Campaign,

@@ -99,8 +99,13 @@ impl TestIngress {
 
     /// Calls `Greeter/wait` on a new connection, and returns once the handler waits for its awakeable.
     async fn wait(&self) -> (RawClient, AwakeableId) {
+        self.wait_with("").await
+    }
+
+    /// Like [`Self::wait`], with further lines of headers.
+    async fn wait_with(&self, headers: &str) -> (RawClient, AwakeableId) {
         let mut client = RawClient::connect(self.addr).await;
-        client.write("POST /Greeter/wait HTTP/1.1\r\nhost: localhost\r\n\r\n").await;
+        client.write(format!("POST /Greeter/wait HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n")).await;
         loop {
             if let Some(id) = self.log.lock().unwrap().waiting.pop() {
                 return (client, id);

@@ -91,7 +91,8 @@ async fn client_of_a_limited_token_reaches_only_its_services_and_keys() {
         assert_eq!(outcome.err().map(|error| error.code()), refusal, "{second_key}");
     }
 
-    let (_waiting, awakeable) = ingress.wait().await;
+    let token = ingress.token("waiter", "invoke", json!({})).await;
+    let (_waiting, awakeable) = ingress.wait_with(&format!("authorization: Bearer {token}\r\n")).await;
     assert_eq!(prefixed.invocation(awakeable.invocation).cancel().await.unwrap_err().code(), 403);
     assert_eq!(prefixed.awakeable(awakeable).resolve(&1).await.unwrap_err().code(), 403);
     any.awakeable(awakeable).resolve(&1).await.unwrap();

@@ -26,6 +26,7 @@ impl Auction {
     }
 
     /// Reads the time only once the auction has an end.
+    #[handler]
     fn is_open(&self, cx: &Read) -> bool {
         self.reads.fetch_add(1, Ordering::Relaxed);
         self.ends_at.is_some_and(|end| cx.now() < end)
