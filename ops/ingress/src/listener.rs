@@ -40,7 +40,7 @@ use tokio::time::sleep;
 
 pub(crate) use self::body::RequestBody;
 use self::connection::HttpServer;
-pub(crate) use self::connection::OpenResponse;
+pub(crate) use self::connection::{MemberResponse, OpenResponse};
 use self::pool::ConnectionPool;
 pub(crate) use self::socket::SocketSlots;
 pub use self::tls::{ListenerTls, ListenerTlsError, LoadedCertificate, TlsFileFault};

@@ -24,6 +24,7 @@ use super::body::{RequestBody, UnreadBody};
 use super::error::{IngressError, invalid};
 use super::live::{BufferedOnly, KEEP_ALIVE_INTERVAL, LiveClient, Waited};
 use super::route::RoutedRequest;
+use crate::listener::MemberResponse;
 
 /// Maximum size of a subscription's argument, in bytes. The node keeps it outside of the budget for bodies.
 pub(super) const ARGUMENT_BYTES_MAX: usize = 8 << 10;
@@ -45,12 +46,18 @@ impl IngressState {
         let entries = list::parse(&self.read_json(routed.head, body).await?)?;
         let client = self.live_client(address, routed.head, &routed.caller)?;
         let subscriber = Arc::new(Subscriber::new(Arc::clone(self), address, routed));
+        let has_member = entries.iter().any(list::ListEntry::is_join);
         let mut feeds = SelectAll::new();
         for entry in entries {
             feeds.push(feed::events(Arc::clone(&subscriber), entry));
         }
         let rest = stream::unfold(Multiplexer { client, feeds }, Multiplexer::next_write);
-        Ok(self.respond_live(routed.caller.event_account(address), stream::iter([heartbeat()]).chain(rest)))
+        let events = stream::iter([heartbeat()]).chain(rest);
+        let mut response = self.respond_live(routed.caller.event_account(address), events);
+        if has_member {
+            response.extensions_mut().insert(MemberResponse);
+        }
+        Ok(response)
     }
 }
 

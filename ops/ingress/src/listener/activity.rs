@@ -34,6 +34,8 @@ pub(super) struct ConnectionActivity {
     pub(super) blocked: AtomicBool,
     /// The next response is the last one.
     pub(super) stopping: AtomicBool,
+    /// A response has made the client a member, whose departure others wait for.
+    pub(super) has_member: AtomicBool,
     /// Notified when the connection should close to make room.
     pub(super) evicted: Notify,
     /// Set by the response that makes the connection a WebSocket.
@@ -52,6 +54,7 @@ impl ConnectionActivity {
             written: AtomicU64::new(0),
             blocked: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
+            has_member: AtomicBool::new(false),
             evicted: Notify::new(),
             is_socket: AtomicBool::new(false),
             upgrade: Mutex::default(),

@@ -318,6 +318,9 @@ impl<B, E, F: Future<Output = Result<Response<B>, E>>> Future for ObservedFuture
             } else if *this.is_http1 && this.end.0.stopping.load(Ordering::Relaxed) {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
+            if response.extensions().get::<MemberResponse>().is_some() {
+                this.end.0.has_member.store(true, Ordering::Relaxed);
+            }
             if let Some(open) = response.extensions_mut().remove::<OpenResponse>() {
                 open.activity.get_or_init(|| Arc::clone(&this.end.0));
             }
@@ -325,6 +328,11 @@ impl<B, E, F: Future<Output = Result<Response<B>, E>>> Future for ObservedFuture
         })
     }
 }
+
+/// An extension of a response that keeps a member in its room. Its client gets no time after a half-close, because a
+/// closed tab looks the same.
+#[derive(Clone, Copy)]
+pub(crate) struct MemberResponse;
 
 /// An extension of a response whose body may be silent for long.
 #[derive(Clone, Default)]

@@ -41,7 +41,7 @@ impl TrackedStream {
 
     /// Resolves once no request is in flight or the client counts as disconnected.
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.activity.in_flight.load(Ordering::Relaxed) == 0 {
+        if self.activity.in_flight.load(Ordering::Relaxed) == 0 || self.activity.has_member.load(Ordering::Relaxed) {
             return Poll::Ready(());
         }
         if self.half_closed.is_none() {
@@ -102,5 +102,30 @@ impl AsyncWrite for TrackedStream {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use tokio::io::AsyncReadExt as _;
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn closed_client_with_a_response_in_flight_is_gone_at_once_only_as_a_member() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        for has_member in [false, true] {
+            drop(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
+            let (accepted, _) = listener.accept().await.unwrap();
+            assert_eq!(accepted.peek(&mut [0]).await.unwrap(), 0);
+
+            let activity = Arc::new(ConnectionActivity::new());
+            activity.in_flight.store(1, Ordering::Relaxed);
+            activity.has_member.store(has_member, Ordering::Relaxed);
+            let mut stream = TrackedStream::new(ClientStream::Plain(accepted), activity, Arc::new(Semaphore::new(1)));
+            assert_eq!(stream.read(&mut [0]).now_or_never().is_some(), has_member);
+        }
     }
 }

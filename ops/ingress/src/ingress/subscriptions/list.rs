@@ -109,6 +109,10 @@ pub(super) fn parse(body: &[u8]) -> Result<Vec<ListEntry>, IngressError> {
 }
 
 impl ListEntry {
+    pub(super) fn is_join(&self) -> bool {
+        self.request().is_ok_and(|request| matches!(request.kind, SubscriptionKind::Join { .. }))
+    }
+
     pub(super) fn request(&self) -> Result<SubscriptionRequest, IngressError> {
         let EntryFields { watch, stream, join, argument, resume, secret, sequence, value, .. } =
             serde_json::from_str(self.json.get()).map_err(|error| invalid(format!("bad subscription: {error}")))?;
