@@ -48,6 +48,7 @@ mod tests {
     use std::time::Duration;
 
     use socket2::{SockFilter, SockRef};
+    use tokio::io::AsyncReadExt as _;
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
@@ -72,7 +73,7 @@ mod tests {
         const DROP_ALL: SockFilter = SockFilter::new(0x06, 0, 0, 0);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (server, _) = listener.accept().await.unwrap();
+        let (mut server, _) = listener.accept().await.unwrap();
         // A shorter silence would leave less than the minimum of one second between probes.
         probe_when_silent(&server, Duration::from_secs(4)).unwrap();
         SockRef::from(&client).attach_filter(&[DROP_ALL]).unwrap();
@@ -81,7 +82,7 @@ mod tests {
         assert_eq!(server.try_write(b"news").unwrap(), 4);
 
         // By default, Linux retransmits for about 15 minutes.
-        tokio::time::timeout(Duration::from_secs(120), server.readable()).await.unwrap().unwrap();
-        assert_eq!(server.try_read(&mut [0]).unwrap_err().kind(), io::ErrorKind::TimedOut);
+        let read = tokio::time::timeout(Duration::from_secs(120), server.read_u8()).await.unwrap();
+        assert_eq!(read.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 }

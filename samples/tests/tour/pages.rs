@@ -166,7 +166,8 @@ fn follow(page: &str) {
         assert!(std::env::var_os("CI").is_none(), "`ops/ci/sdks.sh` has not run");
         return eprintln!("{page}: SKIPPED; `ops/ci/sdks.sh` installs Node.js");
     }
-    let compiled = words(&(read(format!("src/tour/{page}.rs")) + &read("tests/tour/main.rs".into())));
+    let sources = [format!("src/tour/{page}.rs"), "tests/tour/main.rs".into(), "tests/guides/limits.rs".into()];
+    let compiled = words(&sources.map(read).concat());
     let mut terminal = Terminal::new();
     let pieces: Vec<_> = text.split("```").collect();
     for [before, block] in pieces.as_chunks().0 {

@@ -21,10 +21,12 @@ const IDEMPOTENT: &str =
 /// A permitted caller gets 400, because a workflow cannot be a part.
 const PARTS: &str =
     r#"[{"service":"Invoice","key":"a-2","handler":"run"},{"service":"Invoice","key":"a-3","handler":"run"}]"#;
+/// A permitted caller gets 404, because it is no member.
+const MEMBER_VALUE: &str = r#"{"join":"/Invoice/a-1/total","secret":"0123456789abcdef","sequence":1,"value":1}"#;
 const BY_ID: &str = r#"{"target":"invocation","invocationId":"$id"}"#;
 
 /// Requests about the workflow `Invoice`, with their status for a permitted caller. `$id` is the completed run `a-1`.
-const REQUESTS: [(&str, &str, u16); 30] = [
+const REQUESTS: [(&str, &str, u16); 31] = [
     ("POST /Invoice/a-1/run", "", 409),
     ("POST /Invoice/a-2/run/send", "", 202),
     ("POST /restate/call/Invoice/a-1/run", "", 409),
@@ -52,6 +54,7 @@ const REQUESTS: [(&str, &str, u16); 30] = [
     ("GET /restate/index/Invoice/by_total", "", 200),
     ("GET /restate/index/Invoice/by_total/count", "", 200),
     ("POST /restate/live", "{}", 400),
+    ("POST /restate/live/set", MEMBER_VALUE, 404),
     ("PUT /restate/live/token", "", 405),
     ("GET /restate/health", "", 200),
     ("PUT /restate/ready", "", 405),

@@ -129,6 +129,10 @@ impl Invoice {
         cx.key()
     }
 
+    fn total(&self, _cx: &Read) -> u32 {
+        self.total
+    }
+
     #[handler(require = "operate")]
     fn audit(&self, _cx: &Read) {}
 }
