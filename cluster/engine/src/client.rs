@@ -4,6 +4,7 @@ mod access;
 mod batch;
 mod presence;
 mod query;
+mod token;
 
 use std::future::ready;
 use std::slice;
@@ -30,6 +31,7 @@ use crate::engine::{Delivery, Engine, Order, QueryCaller, Subscription};
 use crate::random;
 use crate::request::client_error::refused;
 use crate::request::{EngineError, InvokeRequest, permission};
+use crate::shutdown;
 
 #[derive(Clone)]
 pub struct LocalTransport {
@@ -44,9 +46,12 @@ impl LocalTransport {
     }
 
     /// Creates a transport with the permissions of a verified caller. Its services must have their stored names.
+    ///
+    /// Once `token_end` is requested, the transport refuses all requests, and its watches and members end.
     #[must_use]
-    pub fn for_caller(engine: Engine, caller: Arc<Identity>) -> Self {
-        Self { engine, rights: ClientRights { caller: Some(caller), ..ClientRights::default() } }
+    pub fn for_caller(engine: Engine, caller: Arc<Identity>, token_end: Arc<shutdown::Stop>) -> Self {
+        let rights = ClientRights { caller: Some(caller), token_end: Some(token_end), ..ClientRights::default() };
+        Self { engine, rights }
     }
 
     fn with_rights(&self, rights: ClientRights) -> Arc<dyn Transport> {
@@ -87,7 +92,7 @@ impl LocalTransport {
             Err(error) => return Box::pin(stream::iter([Err(refused(None, error))])),
         };
         let reads_causes = self.reads_causes();
-        Box::pin(stream::unfold(Some(subscription), move |mut subscription| {
+        self.until_token_ends(Box::pin(stream::unfold(Some(subscription), move |mut subscription| {
             if let Some(subscription) = &mut subscription {
                 prepare(subscription);
             }
@@ -98,7 +103,7 @@ impl LocalTransport {
                     Err(refusal) => (Err(refused(None, refusal.into())), None),
                 })
             }
-        }))
+        })))
     }
 
     fn submit_call(&self, request: InvokeRequest) -> BoxFuture<'static, Result<Bytes, TransportError>> {
@@ -251,11 +256,14 @@ impl Transport for LocalTransport {
     }
 
     fn query_index(&self, query: IndexQuery) -> BoxFuture<'_, Result<Bytes, TransportError>> {
+        if let Err(error) = self.check_token() {
+            return Box::pin(ready(Err(refused(None, error))));
+        }
         Box::pin(self.engine.indexes().clone().find_json(query, self.query_caller()))
     }
 
     fn watch_index(&self, query: IndexQuery) -> BoxStream<Result<Bytes, TransportError>> {
-        query::watch(self.engine.indexes().clone(), query, self.query_caller())
+        self.until_token_ends(query::watch(self.engine.indexes().clone(), query, self.query_caller()))
     }
 
     fn identity_hash(&self) -> Option<u64> {

@@ -25,6 +25,7 @@ use crate::engine::Requester;
 use crate::request::client_error::refused;
 use crate::request::permission::NotPermitted;
 use crate::request::{EngineError, permission};
+use crate::shutdown::Stop;
 
 /// The permissions of a client. The default is the trusted client.
 #[derive(Clone, Default)]
@@ -34,6 +35,8 @@ pub(crate) struct ClientRights {
     /// The handlers that the program's code names in the requests.
     pub(crate) typed: TypedHandlers,
     pub(crate) allows_private: bool,
+    /// Present if a token has verified the caller. It is checked for as long as a clone of this exists.
+    pub(crate) token_end: Option<Arc<Stop>>,
 }
 
 impl ClientRights {
@@ -59,6 +62,7 @@ impl ClientRights {
 impl LocalTransport {
     /// Refuses a private handler, and a caller that lacks the role or claim that the ingress would require.
     pub(super) fn check_request(&self, request: &OutgoingRequest) -> Result<(), TransportError> {
+        self.check_token().map_err(|error| refused(None, error))?;
         let OutgoingRequest { service, handler, input, .. } = request;
         if transaction::is_target(service, handler) {
             // The engine refuses an argument that does not parse.
@@ -124,6 +128,7 @@ impl LocalTransport {
     /// Ids are not secret, so the invocation of a private handler counts as unknown.
     pub(super) async fn checked_target(&self, id: InvocationId) -> Result<Option<(Target, Requester)>, EngineError> {
         let Some(caller) = &self.rights.caller else { return Ok(None) };
+        self.check_token()?;
         permission::check_role(caller).map_err(not_permitted)?;
         let target = self.engine.inspection().target(id).await?.ok_or(EngineError::NotFound(id))?;
         self.check_addressed(caller, id, &target.service, &target.handler)?;
@@ -160,6 +165,7 @@ impl LocalTransport {
     /// The id of a native awakeable contains a secret, which grants access. The ids of a deployment can be guessed.
     pub(super) async fn checked_awakeable(&self, id: InvocationId) -> Result<Option<(Target, Requester)>, EngineError> {
         let Some(caller) = &self.rights.caller else { return Ok(None) };
+        self.check_token()?;
         permission::check_role(caller).map_err(not_permitted)?;
         let target = self.engine.inspection().target(id).await?.ok_or(EngineError::NotFound(id))?;
         check_stored_target(caller, &target).map_err(not_permitted)?;

@@ -37,7 +37,7 @@ pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// Minimum time between two events for one client, so that a busy object cannot saturate the listener.
 const EVENT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// Time between two checks of an idle client's token.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Total size of the large events that wait for their clients, in bytes.
 pub(super) const UNSENT_BYTES_MAX: usize = 256 << 20;
 /// Bytes that a connection receives at a time. Only larger events count as unsent.

@@ -1,10 +1,11 @@
 //! Verifies tokens for a program's own routes, by the rules of the ingress.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use abide_api::Identity;
 use abide_engine::client::LocalTransport;
 use abide_engine::request::permission::{self, NotPermitted};
+use abide_engine::shutdown::Stop;
 use abide_model::quota::QuotaSubject;
 use abide_sdk::Client;
 use axum::response::{IntoResponse, Response};
@@ -12,6 +13,7 @@ use http::{HeaderMap, StatusCode};
 
 use super::access::with_stored_names;
 use super::error::IngressError;
+use super::live::CHECK_INTERVAL;
 use super::{Ingress, IngressState, answer};
 
 /// The owner of a valid token or JWT, see [`Ingress::authenticate`].
@@ -48,7 +50,7 @@ impl VerifiedCaller {
     /// Returns a client that reaches what the ingress serves to this caller. `private`, `require` and `authorize`
     /// apply, and so do the token's services and key prefixes.
     ///
-    /// The client outlives a revocation or expiry of the token, so a long-lived route should authenticate again.
+    /// About a second after the token is revoked or expires, its watches and rooms end, and its requests get 401.
     #[must_use]
     pub fn client(&self) -> Client {
         self.client.clone()
@@ -117,7 +119,7 @@ impl Ingress {
 }
 
 impl IngressState {
-    async fn verify_for_route(&self, credential: Option<&str>) -> Result<VerifiedCaller, IngressError> {
+    async fn verify_for_route(self: &Arc<Self>, credential: Option<&str>) -> Result<VerifiedCaller, IngressError> {
         let verified = self.authenticator.authenticate(credential).await.map_err(IngressError::Denied)?;
         let Some(identity) = verified else {
             let reason = "the route requires a token, but this node verifies no tokens; set `auth.required`";
@@ -127,7 +129,29 @@ impl IngressState {
         self.engine.cluster().quotas().count_request(QuotaSubject::Token(&identity.name))?;
 
         let identity = with_stored_names(self.engine.registry(), identity);
-        let transport = LocalTransport::for_caller(self.engine.clone(), Arc::clone(&identity));
+        let token_end = Arc::new(Stop::default());
+        let credential = credential.map(str::to_owned);
+        tokio::spawn(Arc::clone(self).follow_token(credential, Arc::clone(&identity), Arc::downgrade(&token_end)));
+
+        let transport = LocalTransport::for_caller(self.engine.clone(), Arc::clone(&identity), token_end);
         Ok(VerifiedCaller { identity, client: Client::new(Arc::new(transport)) })
+    }
+
+    /// Requests `token_end` once `credential` no longer proves `identity`. Returns early if the client is dropped, or if
+    /// the node stops, because a route's cleanup may still call handlers.
+    async fn follow_token(self: Arc<Self>, credential: Option<String>, identity: Arc<Identity>, token_end: Weak<Stop>) {
+        loop {
+            tokio::select! {
+                () = self.stopping.requested() => return,
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            }
+            let Some(token_end) = token_end.upgrade() else { return };
+
+            let verified = self.authenticator.authenticate(credential.as_deref()).await;
+            let current = verified.ok().flatten().map(|current| with_stored_names(self.engine.registry(), current));
+            if current.as_ref() != Some(&identity) {
+                return token_end.request();
+            }
+        }
     }
 }

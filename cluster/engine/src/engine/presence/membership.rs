@@ -1,5 +1,6 @@
 //! One member on this node: its admission, its handle, and the task that checks its access after each commit.
 
+use std::future::pending;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use super::{GRACE, MemberChanges, Presence, checked_json};
 use crate::changes::Changes;
 use crate::cluster::wire::{MemberEvent, MemberState, RoomKey};
 use crate::engine::Subscription;
-use crate::request::EngineError;
+use crate::request::{EngineError, permission};
+use crate::shutdown::Stop;
 
 /// Time that an admitted member waits for its first list.
 const LIST_TIMEOUT: Duration = GRACE;
@@ -31,6 +33,8 @@ pub struct NewMember {
     /// Whether a remote client must keep the member with [`Presence::set`], and joins again after an outage. Other
     /// members outlast an outage.
     pub has_lease: bool,
+    /// Ends a member of a program's route together with its token. The ingress ends its own responses.
+    pub token_end: Option<Arc<Stop>>,
 }
 
 /// The reason why a member is not, or no longer, in its room.
@@ -73,7 +77,7 @@ impl Presence {
         let target = invoke.target.clone().unwrap_or_default();
         let room = RoomKey { service: target.service, key: target.key.unwrap_or_default(), handler: target.handler };
         let turn = self.declared_turn(&room);
-        let NewMember { id, sequence, has_lease, .. } = member;
+        let NewMember { id, sequence, has_lease, token_end, .. } = member;
         let state = MemberState { id: id.clone(), info, value, sequence };
         let connection = Arc::new(Connection { room, id, has_lease, end: OnceLock::new(), ended: Changes::new() });
         let link = self.link(partition);
@@ -97,7 +101,7 @@ impl Presence {
         // The argument may be a slice of a connection's buffer.
         let invoke = Invoke { input: Bytes::copy_from_slice(&invoke.input), ..invoke };
         let check = AccessCheck { presence: self.clone(), link, connection, partition, invoke };
-        self.spawn(check.run(subscription));
+        self.spawn(check.run(subscription, token_end));
         let listed = async move {
             let first = timeout(LIST_TIMEOUT, read_room(&membership.link, &membership.connection, |_| Some(()))).await;
             first.map_err(|_| Refusal::NotLeader)??;
@@ -199,17 +203,29 @@ struct AccessCheck {
 }
 
 impl AccessCheck {
-    async fn run(self, subscription: Subscription) {
+    async fn run(self, subscription: Subscription, token_end: Option<Arc<Stop>>) {
         let mut ended = self.connection.ended.watch();
         if self.connection.end.get().is_some() {
             return;
         }
-        let end = tokio::select! {
+        let token_ended = async {
+            match &token_end {
+                Some(end) => end.requested().await,
+                None => pending().await,
+            }
+        };
+
+        let (end, has_grace) = tokio::select! {
             biased;
             _ = ended.changed() => return,
-            end = self.follow(subscription) => end,
+            // A token may merely have expired, and its owner then returns with the next one.
+            () = token_ended => (permission::ended_token().into(), true),
+            end = self.follow(subscription) => {
+                let has_grace = is_outage(&end);
+                (end, has_grace)
+            }
         };
-        let event = if is_outage(&end) { MemberEvent::Disconnected } else { MemberEvent::Refused };
+        let event = if has_grace { MemberEvent::Disconnected } else { MemberEvent::Refused };
         self.link.rooms.lock().end(&self.connection, end, event);
     }
 

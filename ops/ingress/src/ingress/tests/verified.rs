@@ -47,6 +47,23 @@ async fn unusable_token_gets_the_refusal_of_the_ingress() {
 }
 
 #[tokio::test]
+async fn revocation_ends_the_watches_and_requests_of_a_verified_client() {
+    let ingress = TestIngress::restricted(settings(), true).await;
+    let token = ingress.token("ada", "invoke", json!({})).await;
+    let client = ingress.service.authenticate_token(&token).await.unwrap().client();
+    let mut counts = client.call_raw("Counter", Some("a"), "get", &()).watch();
+    counts.next().await.unwrap().unwrap();
+    let sent = client.call_raw("Counter", Some("b"), "add", &1).send().await.unwrap();
+
+    ingress.service.0.authenticator.revoke("ada").await.unwrap();
+    let end = tokio::time::timeout(Duration::from_secs(30), counts.next()).await.expect("the watch ends");
+    assert_eq!(end.unwrap().unwrap_err().code(), 401);
+    assert!(counts.next().await.is_none());
+    assert_eq!(client.call_raw("Counter", Some("a"), "add", &1).await.unwrap_err().code(), 401);
+    assert_eq!(client.invocation(sent.id).cancel().await.unwrap_err().code(), 401);
+}
+
+#[tokio::test]
 async fn token_over_its_rate_gets_429() {
     let ingress = TestIngress::restricted(settings(), true).await;
     let token = ingress.token("ada", "invoke", json!({})).await;

@@ -97,6 +97,24 @@ async fn banned_member_is_removed_and_cannot_return() {
 }
 
 #[tokio::test]
+async fn member_of_a_route_leaves_after_its_token_is_revoked_although_it_reads_no_list() {
+    let site = Site::restricted().await;
+    let token = site.ingress.token("eve", "invoke", json!({})).await;
+    let client = site.ingress.service.authenticate_token(&token).await.unwrap().client();
+    let mut revoked = client.object::<Board>("a").viewers().join(0).await.unwrap();
+    let mut room = join_as(&site, &site.admin).await;
+    room.data().await;
+
+    site.ingress.service.0.authenticator.revoke("eve").await.unwrap();
+    let is_gone = |event: Json| {
+        let is_alone = event["isWhole"] == true && event["changed"][1].is_null();
+        is_alone || event["left"] == json!([revoked.id()])
+    };
+    while !is_gone(room.data().await) {}
+    assert_eq!(revoked.next().await.unwrap().unwrap_err().code(), 401);
+}
+
+#[tokio::test]
 async fn bad_join_names_its_cause() {
     let site = Site::open().await;
     for (subscription, status, cause) in [
