@@ -7,8 +7,9 @@ use abide_engine::archive::{LogCoverage, whole_cut_at};
 use abide_engine::clock;
 use abide_engine::cluster::snapshot_interval;
 use abide_engine::cluster::wire::{BackupStatus, RangeStatus};
+use abide_model::hold::is_copy_id;
 use abide_model::id::{Millis, NodeId, PartitionId};
-use abide_model::setting::SNAPSHOT_WINDOW;
+use abide_model::setting::{NODES_WINDOW, SNAPSHOT_WINDOW};
 
 use super::render::last_snapshot;
 use super::text::span;
@@ -112,13 +113,29 @@ fn saving_without_key(view: &ClusterView) -> Vec<String> {
     matching.map(|(node, _)| node.to_string()).collect()
 }
 
+/// Reports a stored window after all nodes have restarted without their store. They then remember no snapshot either.
+fn lost_store(view: &ClusterView) -> Option<Problem> {
+    let wanted = &view.wanted;
+    let window = if wanted.settings.contains_key(SNAPSHOT_WINDOW.name) { &SNAPSHOT_WINDOW } else { &NODES_WINDOW };
+    // A copy for tests must save no backups.
+    let expects_backups = wanted.number(window) > 0 && !is_copy_id(&wanted.cluster.cluster_id);
+    let storeless = nodes(view, false);
+    if !expects_backups || storeless.is_empty() {
+        return None;
+    }
+
+    let cause = "the continuous backup has stopped, because no node has `snapshot.to`".to_owned();
+    let action = "set it on every node, or end the backup with `abide cluster config set snapshot_window 0`";
+    Some(Problem::new(Severity::Bad, storeless, cause).with_action(action))
+}
+
 /// Returns no problems for a cluster that has never had backups.
 pub(super) fn problems(view: &ClusterView) -> Vec<Problem> {
     let saved_at = |id: PartitionId| last_snapshot(view, id).map(|saved| saved.created_at);
     let partitions = view.partitions();
     let saves_since = reports(view).filter_map(|(_, report)| report.saves_since).min();
     let Some(since) = saves_since.or_else(|| partitions.iter().copied().filter_map(saved_at).min()) else {
-        return Vec::new();
+        return Vec::from_iter(lost_store(view));
     };
     let mut found = Vec::new();
     let mut report = |severity, about: Vec<String>, cause: &str, action: Option<&str>| {

@@ -44,6 +44,18 @@ async fn backups_node_without_location_and_damage_are_reported_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn continuous_backup_whose_nodes_have_all_lost_their_store_is_a_problem() {
+    let fake = three();
+    (1..=3).for_each(|node| fake.report(node, |status| status.backup = Some(BackupStatus::default())));
+    assert_problems(&fake, &[]).await;
+
+    fake.want(|wanted| drop(wanted.settings.insert("snapshot_window_of_nodes".into(), "3600000".into())));
+    assert_problems(&fake, &["the continuous backup has stopped, because no node has `snapshot.to`"]).await;
+    fake.want(|wanted| drop(wanted.settings.insert("snapshot_window".into(), "0".into())));
+    assert_problems(&fake, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn backups_key_on_some_nodes_are_not_encrypted() {
     let fake = saving(&[], Some(hours_ago(0)));
     let set_key = |node| fake.report(node, |status| status.backup.as_mut().unwrap().encrypts = true);
