@@ -81,7 +81,7 @@ pub use pointer::{ClusterDescriptor, REPOSITORY_FORMAT};
 pub use repository::{
     BaseSnapshot, CLOCK_STEP_MS_MIN, Collected, Created, CutIndex, ERASURE_SPREAD_MS, ErasureBatch, Heartbeat, LATEST,
     LOG_SEARCH_DEPTH, LOG_SKEW_MS, Latest, Listed, LogEnd, LogGap, LogRange, PointerMove, REUSE_AGE, Repository,
-    SegmentName, SegmentTime, Skipped, SnapshotRetention, Timeline, Verified, WholeCut,
+    SegmentName, SegmentTime, Skipped, SnapshotRetention, Timeline, UploadsBeforeStep, Verified, WholeCut,
 };
 pub use segment::{LogRun, SavedEntry, Segment};
 #[cfg(feature = "cloud")]

@@ -54,7 +54,7 @@ pub use collect::{Collected, SnapshotRetention};
 pub use create::{BaseSnapshot, Created, PointerMove, REUSE_AGE};
 pub use cuts::{CutIndex, LATEST, WholeCut};
 pub use erasures::{ERASURE_SPREAD_MS, ErasureBatch};
-pub use gaps::LogGap;
+pub use gaps::{LogGap, UploadsBeforeStep};
 pub use heartbeat::Heartbeat;
 pub use log::{CLOCK_STEP_MS_MIN, LOG_SEARCH_DEPTH, LOG_SKEW_MS, LogEnd, SegmentName, SegmentTime};
 pub use ranges::LogRange;

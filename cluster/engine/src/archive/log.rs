@@ -14,7 +14,7 @@ use abide_model::command::{Body, MetaAction};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::view::RawView;
 use abide_partition::{count_commands, decode_entry};
-use abide_snapshot::{LogGap, LogRun, Repository, SavedEntry, Segment, SegmentTime, SnapshotError};
+use abide_snapshot::{LogGap, LogRun, Repository, SavedEntry, Segment, SegmentTime, SnapshotError, UploadsBeforeStep};
 use abide_storage::{EntryKind, LogEntry};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -135,9 +135,10 @@ impl Archive {
         let _ = timeout(LAST_UPLOAD_TIMEOUT, last_rounds).await;
     }
 
-    /// Returns the time through which the store has the groups that this node leads, as far as that is known.
+    /// Returns the time through which the store has all groups, as far as that is known. The leader of another group may be
+    /// unable to store its own mark of a step.
     fn uploaded_until(&self) -> Option<Millis> {
-        let marks = self.led().into_iter().filter_map(|id| self.0.cluster.log_mark(id));
+        let marks = self.groups().filter_map(|id| self.0.cluster.log_mark(id));
         marks.map(|mark| mark.current_at).filter(|time| *time > 0).min().map(Millis)
     }
 
@@ -241,7 +242,7 @@ impl LogUploader<'_> {
         let cluster = &self.archive.0.cluster;
         let time = repository.last_segment(founded_at).await?.unwrap_or_else(|| cluster.segment_time());
         let gaps = repository.gaps(founded_at).await?;
-        cluster.raise_segment_order(time.order);
+        cluster.raise_segment_order(time.order.plus(1));
         self.reading = Some(ClockReading::stored(time, &gaps));
         Ok(())
     }
@@ -257,8 +258,13 @@ impl LogUploader<'_> {
                 if let Some(step) = reading.step_to(time, now) {
                     // The entries that await their upload have lost their dates too.
                     let from = uploaded_until.map_or(step.from, |time| time.min(step.from));
-                    let reached = Some(reading.uploaded_until.max(from));
-                    self.unsent_steps.push(cluster.note_gap(LogGap { from, reached, ..step }));
+                    let mut reached = reading.uploaded_until;
+                    if reading.read_at.is_none() {
+                        // The last segment of another process may lack some partitions, and it follows its own round.
+                        reached = reached.min(repository.uploaded_until(founded_at).await?);
+                    }
+                    let before_step = Some(UploadsBeforeStep { reached: reached.max(from), next_order: time.order });
+                    self.unsent_steps.push(cluster.note_gap(LogGap { from, before_step, ..step }));
                     // A segment that follows the mark must state no time of the earlier clock.
                     for run in self.unsent.iter_mut().flat_map(|segment| &mut segment.runs) {
                         run.complete_at = 0;

@@ -63,6 +63,14 @@ struct DownloadSpan {
     until: Millis,
     /// Whether the store records lost entries after the cut.
     has_gap: bool,
+    /// See [`abide_snapshot::WholeCut::order_limit`].
+    order_limit: Option<Millis>,
+}
+
+impl DownloadSpan {
+    fn includes(self, order: Millis) -> bool {
+        self.since <= order && self.order_limit.is_none_or(|limit| order < limit)
+    }
 }
 
 /// Linked lists of runs. Each record has the offset of its successor, its own length and its run, so memory does not
@@ -249,6 +257,7 @@ impl LogSpool {
         let mut span = DownloadSpan {
             since: Millis(oldest.0.saturating_sub(margin_ms)),
             until: step_at.unwrap_or(options.until),
+            order_limit: cut.order_limit(options.until, &gaps).filter(|_| step_at.is_none()),
             has_gap: gaps.iter().any(|gap| !gap.is_clock_step && !gap.precedes(cut)),
         };
         spool.read(repository, cut.founded_at, span, observer).await?;
@@ -256,6 +265,9 @@ impl LogSpool {
             span.since = Millis(oldest.0.saturating_sub(MISPLACED_MS_MAX));
             spool = Self::new(options.folder, &snapshots)?;
             spool.read(repository, cut.founded_at, span, observer).await?;
+        }
+        if span.order_limit.is_some() {
+            spool.complete_whole_chains(options.until);
         }
         spool.finish(options.until, step_at);
         Ok(spool)
@@ -283,7 +295,7 @@ impl LogSpool {
         let mut progress = ReplayProgress { stage: ReplayStage::Downloading, done: 0, total: 0 };
         for hour in repository.log_hours(founded_at, span.since).await? {
             let mut names = repository.segments(founded_at, hour).await?;
-            names.retain(|name| name.time.order >= span.since);
+            names.retain(|name| span.includes(name.time.order));
             progress.total += names.iter().filter(|name| name.time.date <= span.until).count() as u64;
             let reads = stream::iter(names).map(|name| async move {
                 let segment = repository.segment(founded_at, &name).await;
@@ -319,6 +331,14 @@ impl LogSpool {
         }
         let added = chain.add(run, uploaded_at, span.until, &mut self.file);
         added.map_err(|source| error::temporary_file(&self.folder, source).into())
+    }
+
+    /// Lets each chain without a missing run reach `until`, because the mark of a step vouches for that time.
+    fn complete_whole_chains(&mut self, until: Millis) {
+        let is_whole = |chain: &&mut RunChain| chain.unlinked.is_empty() && chain.damage.is_none();
+        for chain in self.chains.values_mut().filter(is_whole) {
+            chain.complete_at = chain.complete_at.max(until);
+        }
     }
 
     /// Settles the reach of each chain, and notes its hole. `step_at` is the time of a clock's step over `until`.
@@ -404,7 +424,7 @@ mod tests {
             add(&mut chain, after, last, &mut file);
         }
         assert_eq!((chain.end, chain.complete_at), (15, Millis(15)));
-        let span = DownloadSpan { since: Millis(0), until: LATEST, has_gap: true };
+        let span = DownloadSpan { since: Millis(0), until: LATEST, has_gap: true, order_limit: None };
         assert!(!chain.is_broken(Millis(32 + LOG_SKEW_MS), span) && chain.is_broken(Millis(33 + LOG_SKEW_MS), span));
         add(&mut chain, 12, 20, &mut file);
         assert!(chain.unlinked.is_empty() && chain.complete_at == Millis(40));

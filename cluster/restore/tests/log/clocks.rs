@@ -191,6 +191,23 @@ async fn moment_that_the_clock_has_not_reached_again_is_restored_from_the_earlie
 }
 
 #[tokio::test]
+async fn idle_moment_before_a_step_far_back_gets_no_entry_from_after_the_step() {
+    let mut log = SteppedLog::start(5_000, false).await;
+    log.run_until(5_100).await;
+    let last_index = log.index;
+
+    // The cluster was idle for ten seconds, so no segment states that time.
+    let before_step = Some(abide_snapshot::UploadsBeforeStep { reached: at(5_110), next_order: at(5_112) });
+    let step = LogGap { before_step, ..LogGap::clock_step(at(1_000), at(5_112)).after_cut(log.cut) };
+    log.repository.put_gap(FOUNDED_AT, step).await.unwrap();
+    log.time = SegmentTime { order: at(5_112), date: at(1_000) };
+    log.save_cut().await;
+    log.run_until(1_050).await;
+
+    assert_eq!(log.restore(Some(5_105)).await, Ok((last_index, 5_105)));
+}
+
+#[tokio::test]
 async fn moment_before_two_steps_back_and_a_return_is_restored_from_its_own_cut() {
     let mut log = SteppedLog::start(5_000, false).await;
     log.run_until(5_100).await;

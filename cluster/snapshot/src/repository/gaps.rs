@@ -10,7 +10,7 @@ use crate::limits::SMALL_OBJECT_BYTES_MAX;
 use crate::store::list_all;
 use crate::{Depth, SnapshotError};
 
-/// The first word of a mark's content. The number of the cut and [`LogGap::reached`] follow it.
+/// The first word of a mark's content. The number of the cut and the fields of [`LogGap::before_step`] follow it.
 const GAP: &str = "gap";
 const CLOCK_STEP: &str = "clock";
 
@@ -24,8 +24,16 @@ pub struct LogGap {
     pub cut: Option<u64>,
     /// Whether the log has all entries, but a clock has stepped from one end of the period to the other.
     pub is_clock_step: bool,
-    /// The date through which the log was uploaded before a clock stepped. Later entries may have dates of either clock.
-    pub reached: Option<Millis>,
+    pub before_step: Option<UploadsBeforeStep>,
+}
+
+/// The part of a log that was uploaded before a clock stepped. Later entries may have dates of either clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UploadsBeforeStep {
+    /// The date through which these segments have all partitions.
+    pub reached: Millis,
+    /// The lowest [order](super::SegmentTime::order) of a later segment.
+    pub next_order: Millis,
 }
 
 impl LogGap {
@@ -78,10 +86,10 @@ impl Repository {
     /// Records a gap. Another gap with the same period is replaced.
     pub async fn put_gap(&self, founded_at: u64, gap: LogGap) -> Result<(), SnapshotError> {
         let kind = if gap.is_clock_step { CLOCK_STEP } else { GAP };
-        let content = match (gap.cut, gap.reached) {
+        let content = match (gap.cut, gap.before_step) {
             (None, _) => kind.to_owned(),
             (Some(number), None) => format!("{kind} {number}"),
-            (Some(number), Some(reached)) => format!("{kind} {number} {}", reached.0),
+            (Some(number), Some(uploads)) => format!("{kind} {number} {} {}", uploads.reached.0, uploads.next_order.0),
         };
         self.store.put(&self.gap_key(founded_at, gap), content.into()).await?;
         Ok(())
@@ -108,8 +116,10 @@ impl Repository {
         let mut words = content.split(' ');
         let is_clock_step = words.next() == Some(CLOCK_STEP);
         let cut = words.next().and_then(|number| number.parse().ok());
-        let reached = words.next().and_then(|date| date.parse().ok()).map(Millis);
-        Ok(LogGap { cut, is_clock_step, reached, ..listed })
+        let mut next_time = || words.next().and_then(|time| time.parse().ok()).map(Millis);
+        let times = next_time().zip(next_time());
+        let before_step = times.map(|(reached, next_order)| UploadsBeforeStep { reached, next_order });
+        Ok(LogGap { cut, is_clock_step, before_step, ..listed })
     }
 
     pub(super) fn gap_key(&self, founded_at: u64, gap: LogGap) -> String {

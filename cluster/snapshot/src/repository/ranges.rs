@@ -102,6 +102,14 @@ impl Repository {
         Ok(starts)
     }
 
+    /// Returns the time through which the last segments of a log have all partitions. It is 0 if one has stated none.
+    pub async fn uploaded_until(&self, founded_at: u64) -> Result<Millis, SnapshotError> {
+        let partitions = Vec::from_iter((0..self.cluster.partitions).map(PartitionId));
+        let ends = self.log_ends(founded_at, &partitions, LOG_SEARCH_DEPTH).await?;
+        let times = partitions.iter().map(|id| ends.get(id).map_or(Millis(0), |end| end.complete_at));
+        Ok(times.min().unwrap_or_default())
+    }
+
     /// Returns the time through which the log has all partitions, or `None` if one has not stated a time lately. A time
     /// from before `cut` does not count, because the clock may have stepped since.
     async fn horizon(&self, cut: &WholeCut) -> Result<Option<Millis>, SnapshotError> {
@@ -184,10 +192,24 @@ impl WholeCut {
         steps.filter_map(start).filter(|date| *date < moment).min()
     }
 
+    /// Returns the order from which a replay from this cut to `moment` must ignore the segments. It exists if a clock has
+    /// later stepped back before `moment`, because the entries after that step would seem to precede the moment.
+    ///
+    /// The earlier segments have every change through `moment`, even if an idle partition states an earlier time.
+    #[must_use]
+    pub fn order_limit(&self, moment: Millis, gaps: &[LogGap]) -> Option<Millis> {
+        if self.last_reliable_date(gaps)? < moment {
+            return None;
+        }
+        let later_steps = gaps.iter().filter(|gap| !gap.precedes(self) && gap.from < moment);
+        later_steps.filter_map(|step| step.before_step).map(|uploads| uploads.next_order).min()
+    }
+
     /// Returns the date through which the log after this cut was uploaded before the next step of a clock, if one follows.
     fn last_reliable_date(&self, gaps: &[LogGap]) -> Option<Millis> {
         let last_cut = *self.numbers_between(gaps).end();
-        let dates = gaps.iter().filter(|gap| gap.cut == Some(last_cut)).filter_map(|gap| gap.reached);
+        let steps = gaps.iter().filter(|gap| gap.cut == Some(last_cut));
+        let dates = steps.filter_map(|step| step.before_step).map(|uploads| uploads.reached);
 
         // Steps share their place among the cuts if no cut lies between them. A later one may start far before this cut.
         let of_own_clock = dates.clone().filter(|date| self.ended_at <= date.plus(LOG_SKEW_MS));
@@ -212,6 +234,7 @@ impl WholeCut {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::UploadsBeforeStep;
 
     /// Takes a cut at every tenth millisecond up to 100, and returns each range's start and its end unless it is open.
     fn listed(gaps: &[(u64, u64)]) -> Vec<(u64, Option<u64>)> {
@@ -259,10 +282,14 @@ mod tests {
         let cut = |number, time| WholeCut { number, created_at: time, ended_at: time, ..WholeCut::default() };
         let (first, ahead) = (cut(1, Millis(1_000_000)), cut(2, Millis(5_000_000)));
         let reached = Some(Millis(1_020_000));
-        let step = LogGap { reached, ..LogGap::clock_step(Millis(700_000), Millis(5_001_000)).after_cut(2) };
+        let with_uploads = |step: LogGap, reached| LogGap {
+            before_step: Some(UploadsBeforeStep { reached, next_order: step.until }),
+            ..step
+        };
+        let step = with_uploads(LogGap::clock_step(Millis(700_000), Millis(5_001_000)).after_cut(2), Millis(1_020_000));
         // The clock returns before another cut is taken.
         let back = LogGap::clock_step(Millis(710_000), Millis(5_010_000)).after_cut(2);
-        let back = LogGap { reached: Some(back.from), ..back };
+        let back = with_uploads(back, back.from);
 
         for gaps in [&[step][..], &[step, back]] {
             assert_eq!(first.range_end(&[&first, &ahead], gaps), reached);
