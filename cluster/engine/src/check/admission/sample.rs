@@ -55,6 +55,7 @@ pub(super) type Misreads = BTreeMap<String, Misread>;
 
 /// The results of the earlier samples of one type. The meta group keeps this as JSON, so it must stay readable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct SampleHistory {
     /// The admitted builds in which the type hides a structure. The one that has started last comes first.
     builds: Vec<u64>,
