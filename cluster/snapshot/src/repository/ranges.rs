@@ -1,12 +1,12 @@
 //! The periods in which every moment can be restored.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use abide_model::id::{Millis, PartitionId};
 
-use super::{CLOCK_STEP_MS_MIN, CutIndex, LOG_SEARCH_DEPTH, LOG_SKEW_MS, LogGap, Repository, WholeCut};
+use super::{CLOCK_STEP_MS_MIN, CutIndex, LOG_SEARCH_DEPTH, LOG_SKEW_MS, LogEnd, LogGap, Repository, WholeCut};
 use crate::SnapshotError;
 
 /// The time within which all leaders begin a new log.
@@ -59,10 +59,13 @@ impl Repository {
             && let Some(first) = cuts.iter().find(|cut| cut.number == open.first_cut)
             && let Some(last) = cuts.last()
         {
+            let ends = self.recent_ends(open.founded_at).await?;
             // In a young range, a partition without a time has not begun its log.
             let is_young = last.ended_at <= open.from + LOG_START_SPREAD;
-            let fallback = if is_young { open.from } else { last.ended_at };
-            open.until = open.from.max(self.horizon(first).await?.unwrap_or(fallback));
+            // A cut may reach the store long before the segments that lead to it.
+            let last_reached = cuts.iter().rfind(|cut| cut.number >= first.number && !cut.is_beyond(&ends));
+            let fallback = last_reached.filter(|_| !is_young).map_or(open.from, |cut| cut.ended_at);
+            open.until = open.from.max(first.horizon(&ends).unwrap_or(fallback));
         }
         Ok(ranges)
     }
@@ -104,22 +107,16 @@ impl Repository {
 
     /// Returns the time through which the last segments of a log have all partitions. It is 0 if one has stated none.
     pub async fn uploaded_until(&self, founded_at: u64) -> Result<Millis, SnapshotError> {
-        let partitions = Vec::from_iter((0..self.cluster.partitions).map(PartitionId));
-        let ends = self.log_ends(founded_at, &partitions, LOG_SEARCH_DEPTH).await?;
-        let times = partitions.iter().map(|id| ends.get(id).map_or(Millis(0), |end| end.complete_at));
+        let ends = self.recent_ends(founded_at).await?;
+        let partitions = (0..self.cluster.partitions).map(PartitionId);
+        let times = partitions.map(|id| ends.get(&id).map_or(Millis(0), |end| end.complete_at));
         Ok(times.min().unwrap_or_default())
     }
 
-    /// Returns the time through which the log has all partitions, or `None` if one has not stated a time lately. A time
-    /// from before `cut` does not count, because the clock may have stepped since.
-    async fn horizon(&self, cut: &WholeCut) -> Result<Option<Millis>, SnapshotError> {
+    /// Returns the ends of the partitions that occur in the last segments of a log.
+    async fn recent_ends(&self, founded_at: u64) -> Result<BTreeMap<PartitionId, LogEnd>, SnapshotError> {
         let partitions = Vec::from_iter((0..self.cluster.partitions).map(PartitionId));
-        let ends = self.log_ends(cut.founded_at, &partitions, LOG_SEARCH_DEPTH).await?;
-        let times = cut.snapshots.values().map(|id| {
-            let end = ends.get(&id.partition).filter(|end| end.index > id.index);
-            end.map_or(Millis(0), |end| end.complete_at)
-        });
-        Ok(times.min().filter(|time| time.0 > 0))
+        self.log_ends(founded_at, &partitions, LOG_SEARCH_DEPTH).await
     }
 }
 
@@ -157,6 +154,21 @@ fn ranges(cuts: &[&WholeCut], gaps: &[LogGap]) -> Vec<LogRange> {
 }
 
 impl WholeCut {
+    /// Returns the time through which the log has all partitions, or `None` if one has not stated a time lately. A time
+    /// from before this cut does not count, because the clock may have stepped since.
+    fn horizon(&self, ends: &BTreeMap<PartitionId, LogEnd>) -> Option<Millis> {
+        let times = self.snapshots.values().map(|id| {
+            let end = ends.get(&id.partition).filter(|end| end.index > id.index);
+            end.map_or(Millis(0), |end| end.complete_at)
+        });
+        times.min().filter(|time| time.0 > 0)
+    }
+
+    /// Returns whether the log of a partition is known to end before this cut.
+    fn is_beyond(&self, ends: &BTreeMap<PartitionId, LogEnd>) -> bool {
+        self.snapshots.values().any(|id| ends.get(&id.partition).is_some_and(|end| end.index < id.index))
+    }
+
     /// Returns the last moment that this cut surely restores, or `None` if none of the `gaps` follows it.
     pub(super) fn range_end(&self, cuts: &[&Self], gaps: &[LogGap]) -> Option<Millis> {
         // If the clock has stepped back beyond this cut, the cuts before the step show how far it had run. The entries
