@@ -109,6 +109,8 @@ struct ArchiveInner {
     repository: OnceCell<Repository>,
     /// Wakes the removal of the old log.
     meta_saved: Notify,
+    /// Begins the next upload of the log early.
+    log_wanted: Notify,
     options: ArchiveOptions,
 }
 
@@ -194,6 +196,7 @@ impl Archive {
             saved_exports: SavedExports::default(),
             repository: OnceCell::new(),
             meta_saved: Notify::new(),
+            log_wanted: Notify::new(),
             options,
         };
         (Self(Arc::new(inner)), SaveRequests(receiver))

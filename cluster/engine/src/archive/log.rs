@@ -19,7 +19,7 @@ use abide_storage::{EntryKind, LogEntry};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Archive;
 use super::clock_steps::ClockReading;
@@ -122,7 +122,7 @@ impl Archive {
             loop {
                 let next = Instant::now() + INTERVAL;
                 if uploader.round().await == Backlog::Empty {
-                    sleep_until(next).await;
+                    let _ = timeout_at(next, self.0.log_wanted.notified()).await;
                 }
             }
         };

@@ -9,7 +9,7 @@ use abide_snapshot::{
     Created, CutIndex, ErasureBatch, PointerMove, Repository, SnapshotError, SnapshotKind, SnapshotMeta,
     SnapshotRetention,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::Archive;
 use crate::clock;
@@ -21,6 +21,9 @@ use crate::random;
 /// Least time from a part's mark to its removal. It far exceeds the duration of an upload and
 /// [`abide_snapshot::REUSE_AGE`].
 const GRACE: Duration = Duration::from_hours(24);
+/// Time for which the states of a cut wait for the log that leads to them. A snapshot without it is better than none.
+const LOG_WAIT_MAX: Duration = Duration::from_secs(6);
+const LOG_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 const _: () = assert!(GRACE.as_secs() > 8 * abide_snapshot::REUSE_AGE.as_secs());
 
@@ -50,12 +53,16 @@ impl Archive {
         let mut failed = Vec::new();
         let mut any = false;
         let mut advanced = Vec::new();
+        let mut log_patience = LOG_WAIT_MAX;
         while let Some(state) = self.0.unsaved.take() {
             any = true;
             let partition = state.partition;
             let made = match &down {
                 Some(reason) => Err(NotSaved::StoreDown(reason.clone())),
-                None => self.upload(&state).await,
+                None => {
+                    self.await_log(&state, &mut log_patience).await;
+                    self.upload(&state).await
+                }
             };
             if made.as_ref().is_ok_and(|created| created.pointer == PointerMove::Moved) {
                 // Uploads that are slower than the cuts never leave this loop, so collect when a partition comes round
@@ -85,6 +92,22 @@ impl Archive {
         }
         self.collect_all(advanced).await;
         any.then_some(all_saved)
+    }
+
+    /// Waits until the store has the log up to `state`, and takes that time from `patience`.
+    ///
+    /// An idle cluster uploads no segments. If the snapshot came first, it would show a restore that entries are missing,
+    /// but not that they all follow the idle time.
+    async fn await_log(&self, state: &FinishedExport, patience: &mut Duration) {
+        let cluster = &self.0.cluster;
+        let lacks_log = || cluster.unsaved_after(state.partition).is_some_and(|index| index < state.point.index);
+        if lacks_log() {
+            self.0.log_wanted.notify_one();
+        }
+        while lacks_log() && !patience.is_zero() {
+            sleep(LOG_POLL_INTERVAL).await;
+            *patience = patience.saturating_sub(LOG_POLL_INTERVAL);
+        }
     }
 
     /// Logs a failed upload. Returns whether another leader has saved a later state.

@@ -55,14 +55,17 @@ impl Repository {
     /// Returns the ranges of one log, given its `cuts` and `gaps`.
     async fn ranges_of(&self, cuts: &[&WholeCut], gaps: &[LogGap]) -> Result<Vec<LogRange>, SnapshotError> {
         let mut ranges = ranges(cuts, gaps);
+        let Some(last) = cuts.last().filter(|_| !ranges.is_empty()) else { return Ok(ranges) };
+        let ends = self.recent_ends(last.founded_at).await?;
+        // A cut may reach the store long before the segments that lead to it.
+        let is_reached = |number: u64| cuts.iter().any(|cut| cut.number == number && !cut.is_beyond(&ends));
+        ranges.retain(|range| range.is_open || is_reached(range.first_cut));
+
         if let Some(open) = ranges.last_mut().filter(|range| range.is_open)
             && let Some(first) = cuts.iter().find(|cut| cut.number == open.first_cut)
-            && let Some(last) = cuts.last()
         {
-            let ends = self.recent_ends(open.founded_at).await?;
             // In a young range, a partition without a time has not begun its log.
             let is_young = last.ended_at <= open.from + LOG_START_SPREAD;
-            // A cut may reach the store long before the segments that lead to it.
             let last_reached = cuts.iter().rfind(|cut| cut.number >= first.number && !cut.is_beyond(&ends));
             let fallback = last_reached.filter(|_| !is_young).map_or(open.from, |cut| cut.ended_at);
             open.until = open.from.max(first.horizon(&ends).unwrap_or(fallback));
