@@ -37,6 +37,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time after the storm by which the status must claim the last write.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The time within which a status shows a change. Nodes report every 200 ms.
+const REPORT_DELAY: Duration = Duration::from_millis(500);
 
 /// Runs the steps of `seed`.
 #[must_use]
@@ -158,9 +160,15 @@ impl ClockRun<'_> {
     async fn collect_claims(&self, until: Instant) {
         let mut rng = Rng::stream(self.seed, "claims");
         while Instant::now() < until {
-            sleep(rng.millis(5_000, 40_000)).await;
+            sleep(rng.millis(5_000, 40_000).saturating_sub(REPORT_DELAY)).await;
+            let reported_gaps = self.store.gap_keys();
+            sleep(REPORT_DELAY).await;
+
             let claim = self.read_claim(rng.index(self.cluster.len())).await;
-            self.history.borrow_mut().claims.extend(claim);
+            // A new mark withdraws moments that a report in flight still claims.
+            if self.store.gap_keys() == reported_gaps {
+                self.history.borrow_mut().claims.extend(claim);
+            }
         }
     }
 

@@ -72,6 +72,11 @@ impl SharedStore {
         }
         copy
     }
+
+    /// Returns the keys of the marks of the continuous log.
+    pub(crate) fn gap_keys(&self) -> Vec<String> {
+        self.memory.keys().into_iter().filter(|key| key.contains("/gaps/")).collect()
+    }
 }
 
 impl StoreConnection {
