@@ -53,6 +53,9 @@ pub struct Entry {
     /// The limits for these commands; absent for [`Quotas::IMPLIED`], and before level 9.
     #[prost(message, optional, tag = "4")]
     pub quotas: Option<Quotas>,
+    /// The leader's time of day if `proposed_at` is well ahead of it, else 0. Only backups read it.
+    #[prost(uint64, tag = "5")]
+    pub date: u64,
 }
 
 /// A command and the request that waits for its answer.

@@ -33,6 +33,8 @@ pub const AUTHENTICATED_PEERS: u8 = LEVEL_17;
 /// The cluster stores [`crate::setting::NODES_WINDOW`] and [`crate::setting::NODES_PLAIN`]. The previous release would
 /// refuse them.
 pub const STORED_BACKUP_WINDOW: u8 = LEVEL_17;
+/// Entries may carry a [`crate::command::Entry::date`]. A backup of the previous release would ignore it.
+pub const DATED_ENTRIES: u8 = LEVEL_17;
 
 /// An unset `partition_builds` means `one`. Below this level it means `mixed`, because all leaders must agree.
 pub const ONE_BUILD_BY_DEFAULT: u8 = LEVEL_17;

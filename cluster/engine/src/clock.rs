@@ -131,6 +131,14 @@ pub fn wall() -> Millis {
     virtual_time().unwrap_or_else(|| read(ProcessClock::wall))
 }
 
+/// Returns [`now`] and [`wall`] from one reading of the clock.
+pub(crate) fn now_and_wall() -> (Millis, Millis) {
+    if let Some(time) = virtual_time() {
+        return (time, time);
+    }
+    with(|clock, elapsed| (unsigned(clock.now(elapsed)), unsigned(clock.wall(elapsed))))
+}
+
 /// Returns whether `time` is set, and was not read from a clock that is ahead of the time of day.
 pub(crate) fn has_passed(time: Millis) -> bool {
     time.0 > 0 && time <= wall().plus(TOLERANCE_MS)
@@ -242,7 +250,7 @@ pub fn is_near(one: i64, other: i64) -> bool {
 }
 
 fn read(show: impl FnOnce(&ProcessClock, i64) -> i64) -> Millis {
-    Millis(u64::try_from(with(show)).unwrap_or(0))
+    unsigned(with(show))
 }
 
 /// Passes the clock and its elapsed time in ms to a closure.
@@ -267,6 +275,10 @@ fn start_clock() -> (Instant, ProcessClock) {
 
 fn signed(time: Millis) -> i64 {
     i64::try_from(time.0).unwrap_or(i64::MAX)
+}
+
+fn unsigned(time: i64) -> Millis {
+    Millis(u64::try_from(time).unwrap_or(0))
 }
 
 /// The clock arithmetic of a process. Methods receive the ms `elapsed` since its start and read no clock.
@@ -303,7 +315,7 @@ impl ProcessClock {
     fn follow(&self, shift: i64, leads: bool, elapsed: i64) {
         if leads {
             // Handlers have seen this time and computed deadlines from it.
-            self.raise(Millis(u64::try_from(self.now(elapsed)).unwrap_or(0)), elapsed);
+            self.raise(unsigned(self.now(elapsed)), elapsed);
         }
         self.shift.store(shift, Ordering::Relaxed);
     }

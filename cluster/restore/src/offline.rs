@@ -57,8 +57,12 @@ impl<'a> OfflineTables<'a> {
         let mut replayer =
             Replayer::open(partition, self.count, self.view(partition)).map_err(error::rows(partition))?;
         for command in commands {
-            let entry =
-                Entry { proposed_at: self.log_time.0, commands: vec![command], cut: 0, quotas: Some(self.quotas) };
+            let entry = Entry {
+                proposed_at: self.log_time.0,
+                commands: vec![command],
+                quotas: Some(self.quotas),
+                ..Entry::default()
+            };
             replayer.apply_unlogged(codec::entry_version(self.level), entry).map_err(error::rows(partition))?;
             if replayer.tables().bytes() >= BATCH_BYTES_SOFT_MAX {
                 checkpoint(replayer.tables_mut())?;

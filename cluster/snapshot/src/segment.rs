@@ -1,5 +1,6 @@
 //! Segments: the committed log entries that one node uploads at a time. Field numbers are persisted.
 
+use abide_model::command::Entry;
 use abide_model::id::{Millis, PartitionId};
 use bytes::Bytes;
 use prost::Message;
@@ -111,10 +112,12 @@ impl LogRun {
         Ok(EntryList::decode(Bytes::from(plain)).map_err(|error| error.to_string())?.entries)
     }
 
-    /// Converts the log time of one of its entries to the time of day.
+    /// Returns the time of day of one of its entries. Without a date of its own, the uploader's lead must stand in for the
+    /// proposer's.
     #[must_use]
-    pub fn time_of(&self, log_time: Millis) -> Millis {
-        Millis(log_time.0.saturating_sub(self.lead_ms).min(self.read_at))
+    pub fn time_of(&self, entry: &Entry) -> Millis {
+        let date = if entry.date > 0 { entry.date } else { entry.proposed_at.saturating_sub(self.lead_ms) };
+        Millis(date.min(self.read_at))
     }
 
     #[must_use]

@@ -74,7 +74,7 @@ fn claimed_moments_of_a_backup_restore_under_clock_steps() {
 
 #[test]
 fn clock_step_with_a_lag_an_idle_partition_or_a_restart_claims_no_wrong_moment() {
-    for seed in [102, 115, 119, 136, 4138, 4291, 5612, 8232, 8665, 8689, 9765, 10156, 10214, 10434] {
+    for seed in [102, 115, 119, 136, 4138, 4291, 5612, 8232, 8665, 8689, 9765, 10156, 10214, 10434, 14637] {
         let report = sim::run_clock_steps(seed);
         assert!(report.violation.is_none(), "{report:?}");
     }

@@ -20,11 +20,11 @@ impl Entry {
     /// If the numbers of commands and lengths differ.
     #[must_use]
     pub fn encode_measured(&self, version: u8, lengths: &[usize]) -> Vec<u8> {
-        let Self { proposed_at, ref commands, cut, quotas } = *self;
+        let Self { proposed_at, ref commands, cut, quotas, date } = *self;
         assert_eq!(commands.len(), lengths.len(), "each command has one length");
         // Protobuf messages concatenate, and default values take no bytes.
         let head = Self { proposed_at, ..Self::default() };
-        let tail = Self { cut, quotas, ..Self::default() };
+        let tail = Self { cut, quotas, date, ..Self::default() };
         let command_bytes: usize = lengths.iter().map(|length| COMMAND_PREFIX_BYTES_MAX + length).sum();
         let mut bytes = Vec::with_capacity(1 + head.encoded_len() + command_bytes + tail.encoded_len());
         bytes.push(version);
@@ -73,7 +73,7 @@ mod tests {
         let mut commands = vec![Command::default(), append, Command { request: 300, ..turn(70_000) }];
         // A length takes another byte from 128 and from 16,384.
         commands.extend((0..140).chain(16_370..16_390).map(turn));
-        let full = Entry { proposed_at: 1 << 40, commands, cut: 3, quotas: Some(Quotas::IMPLIED) };
+        let full = Entry { proposed_at: 1 << 40, commands, cut: 3, quotas: Some(Quotas::IMPLIED), date: 1 << 39 };
         for entry in [Entry::default(), full] {
             let lengths: Vec<_> = entry.commands.iter().map(Command::encoded_len).collect();
             assert_eq!(entry.encode_measured(codec::newest(), &lengths), codec::encode_as(codec::newest(), &entry));

@@ -29,6 +29,7 @@ fn golden_bytes() {
         ],
         cut: 5,
         quotas: None,
+        date: 0,
     };
     let bytes = codec::encode(&entry);
     let mut expected = vec![1, 0x08, 0xe8, 0x07, 0x12, 4, 0x12, 2, 8, 2, 0x12, 47, 8, 9, 0x22, 43, 0x0a, 24];

@@ -10,7 +10,7 @@ use std::time::Duration;
 use abide_host::Refusal;
 use abide_macros::boxed;
 use abide_model::codec;
-use abide_model::command::{Body, MetaAction};
+use abide_model::command::{Body, Entry, MetaAction};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::view::RawView;
 use abide_partition::{count_commands, decode_entry};
@@ -367,7 +367,7 @@ impl LogUploader<'_> {
                 round.lost_after = Some(round.lost_after.map_or(from, |earlier| earlier.min(from)));
             }
             let is_last = state_hash.is_some() || entries.is_empty();
-            let last_proposal = entries.last().filter(|_| !is_last).and_then(proposed_at);
+            let last_proposal = entries.last().filter(|_| !is_last).and_then(decoded);
             round.bytes += entries.iter().map(|entry| entry.data.len() + size_of::<SavedEntry>()).sum::<usize>();
             let entries = Vec::from_iter(entries.into_iter().map(|entry| saved(partition, entry)));
             let compresses = self.archive.0.options.compresses_all || is_worth_compressing(&entries);
@@ -380,7 +380,7 @@ impl LogUploader<'_> {
             run.complete_at = if state_hash.is_some() && round.confirmed.contains(&partition) {
                 round.began_at.0
             } else {
-                last_proposal.map_or(0, |time| run.time_of(time).0.saturating_sub(1))
+                last_proposal.map_or(0, |entry| run.time_of(&entry).0.saturating_sub(1))
             };
             after = run.last;
             round.segment.runs.push(run);
@@ -454,9 +454,8 @@ fn marks(segment: &Segment, mark: impl Fn(&LogRun) -> LogMark) -> BTreeMap<u32, 
     marks
 }
 
-fn proposed_at(entry: &LogEntry) -> Option<Millis> {
-    let decoded = decode_entry(&entry.data).ok().filter(|_| entry.kind == EntryKind::Normal)?;
-    Some(Millis(decoded.proposed_at))
+fn decoded(entry: &LogEntry) -> Option<Entry> {
+    decode_entry(&entry.data).ok().filter(|_| entry.kind == EntryKind::Normal)
 }
 
 fn saved(partition: PartitionId, entry: LogEntry) -> SavedEntry {
@@ -485,7 +484,7 @@ fn without_session_key(data: Bytes) -> Bytes {
 #[cfg(test)]
 mod tests {
     use abide_model::access::{AccessAction, AccessCommand, InstallToken, SessionKeyRotation};
-    use abide_model::command::{Command, Entry, Invoke, MetaCommand};
+    use abide_model::command::{Command, Invoke, MetaCommand};
 
     use super::*;
 

@@ -124,7 +124,9 @@ struct LocalReplica {
 impl LocalReplica {
     fn handle(&mut self, input: Input) -> Result<(), Fatal> {
         self.dirty = true;
-        Ok(self.partition.handle(input, clock::now())?)
+        let (now, date) = clock::now_and_wall();
+        self.partition.set_date(date);
+        Ok(self.partition.handle(input, now)?)
     }
 
     fn leadership(&self) -> Option<u64> {

@@ -10,6 +10,7 @@ use abide_model::codec;
 use abide_model::command::{Access, Body, Command, Entry as CommandEntry, Form, Target};
 use abide_model::effect::{Answer, Effect};
 use abide_model::id::{Millis, PartitionId};
+use abide_model::level::DATED_ENTRIES;
 use abide_model::limits::{COMMANDS_PER_ENTRY_MAX, ENTRY_BYTES_SOFT_MAX, WRITE_BYTES_SOFT_MAX};
 use abide_model::quota::Quotas;
 use abide_model::table::Objects;
@@ -26,6 +27,8 @@ use crate::{Output, PartitionError};
 const BUSY_MAILBOX_MIN: u64 = 4;
 /// Maximum deferred calls. Each costs a read per pass.
 const DEFERRED_MAX: usize = 8;
+/// Lead of log time in ms up to which entries carry no date. The skew between leaders thus costs no bytes.
+const UNDATED_LEAD_MS_MAX: u64 = 1_000;
 
 /// Returns the target of a call of an exclusive flow. Unlike a sender, its caller does not await the acceptance.
 fn called_flow(command: &Command) -> Option<&Target> {
@@ -52,6 +55,8 @@ pub(super) struct Proposals {
     entry_version: u8,
     /// The limits that new entries carry.
     quotas: Quotas,
+    /// The time of day, if the shell has given it.
+    date: Option<Millis>,
 }
 
 impl Proposals {
@@ -66,6 +71,7 @@ impl Proposals {
             applied: 0,
             entry_version,
             quotas: Quotas::IMPLIED,
+            date: None,
         }
     }
 
@@ -126,7 +132,9 @@ impl Proposals {
         }
         let lengths = self.pending.range(..count).map(|(_, length)| *length).collect();
         let commands = self.pending.drain(..count).map(|(command, _)| command).collect();
-        (CommandEntry { proposed_at: now.0, commands, cut, quotas }, lengths)
+        let is_needed = |date: &Millis| self.entry_version >= DATED_ENTRIES && date.plus(UNDATED_LEAD_MS_MAX) < now;
+        let date = self.date.filter(is_needed).unwrap_or_default().0;
+        (CommandEntry { proposed_at: now.0, commands, cut, quotas, date }, lengths)
     }
 
     /// Returns the commands of a refused entry to the front of the queue, in their order.
@@ -141,6 +149,11 @@ impl Partition {
     /// Sets the limits for the entries that this replica proposes from now on.
     pub fn set_quotas(&mut self, quotas: Quotas) {
         self.proposals.quotas = quotas;
+    }
+
+    /// Sets the time of day for the next entries. They carry it while log time is ahead, as after a clock's step back.
+    pub fn set_date(&mut self, date: Millis) {
+        self.proposals.date = Some(date);
     }
 
     /// Returns a number for all commands so far. They are applied once [`Partition::applied_ticket`] has reached it.

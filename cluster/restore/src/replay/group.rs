@@ -62,7 +62,7 @@ impl ReplayedGroup {
             object: format!("entry {} of {}", index + 1, self.partition()),
             reason: error.to_string(),
         })?;
-        self.next = Some(NextEntry { time: self.run.time_of(Millis(entry.proposed_at)), entry, term, level });
+        self.next = Some(NextEntry { time: self.run.time_of(&entry), entry, term, level });
         Ok(())
     }
 
