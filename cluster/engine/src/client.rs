@@ -25,13 +25,14 @@ use abide_sdk::client::{
 };
 use bytes::Bytes;
 use futures_util::stream;
+use tokio::sync::watch;
 
 pub(crate) use self::access::ClientRights;
+pub use self::token::TokenStatus;
 use crate::engine::{Delivery, Engine, Order, QueryCaller, Subscription};
 use crate::random;
 use crate::request::client_error::refused;
 use crate::request::{EngineError, InvokeRequest, permission};
-use crate::shutdown;
 
 #[derive(Clone)]
 pub struct LocalTransport {
@@ -47,10 +48,10 @@ impl LocalTransport {
 
     /// Creates a transport with the permissions of a verified caller. Its services must have their stored names.
     ///
-    /// Once `token_end` is requested, the transport refuses all requests, and its watches and members end.
+    /// Unless `token` is valid, the transport refuses all requests, and its watches and members end.
     #[must_use]
-    pub fn for_caller(engine: Engine, caller: Arc<Identity>, token_end: Arc<shutdown::Stop>) -> Self {
-        let rights = ClientRights { caller: Some(caller), token_end: Some(token_end), ..ClientRights::default() };
+    pub fn for_caller(engine: Engine, caller: Arc<Identity>, token: watch::Receiver<TokenStatus>) -> Self {
+        let rights = ClientRights { caller: Some(caller), token: Some(token), ..ClientRights::default() };
         Self { engine, rights }
     }
 
@@ -92,7 +93,7 @@ impl LocalTransport {
             Err(error) => return Box::pin(stream::iter([Err(refused(None, error))])),
         };
         let reads_causes = self.reads_causes();
-        self.until_token_ends(Box::pin(stream::unfold(Some(subscription), move |mut subscription| {
+        self.while_token_is_valid(Box::pin(stream::unfold(Some(subscription), move |mut subscription| {
             if let Some(subscription) = &mut subscription {
                 prepare(subscription);
             }
@@ -263,7 +264,7 @@ impl Transport for LocalTransport {
     }
 
     fn watch_index(&self, query: IndexQuery) -> BoxStream<Result<Bytes, TransportError>> {
-        self.until_token_ends(query::watch(self.engine.indexes().clone(), query, self.query_caller()))
+        self.while_token_is_valid(query::watch(self.engine.indexes().clone(), query, self.query_caller()))
     }
 
     fn identity_hash(&self) -> Option<u64> {

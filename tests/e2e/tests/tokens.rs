@@ -274,3 +274,33 @@ async fn revoked_token_is_refused_during_failover_and_without_quorum() {
         assert_eq!((status(admin, path, &root).await, status(admin, path, "").await), (200, 401));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn verified_client_without_quorum_is_unavailable_and_then_works_again() {
+    let mut cluster = Plan::new(app("kiosk")).env("ABIDE_PARTITIONS", "1").start(3).await;
+    cluster.stop(0);
+    cluster.set_env(0, REQUIRED, "true");
+    cluster.restart(0);
+    let (root, ingress) = (node_token(&cluster.node(0).data()), cluster.node(0).ingress.clone());
+    wait::until("the route verifies the token", || async {
+        let status = status(&ingress, "/sign-in", &root).await;
+        if status == 200 { Ok(()) } else { Err(status) }
+    })
+    .await;
+    let look_until = async |expected: &str| {
+        wait::until(&format!("the client's read gives `{expected}`"), || async {
+            let text = ingress.get("/look").expect().await.text();
+            assert!(!text.contains("authenticate again"), "{text}");
+            if text.contains(expected) { Ok(()) } else { Err(text) }
+        })
+        .await;
+    };
+    look_until("admin-n1").await;
+
+    cluster.kill(1);
+    cluster.kill(2);
+    look_until("cannot check the caller's token").await;
+
+    cluster.restart(1);
+    look_until("admin-n1").await;
+}

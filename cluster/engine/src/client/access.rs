@@ -19,13 +19,13 @@ use abide_model::id::InvocationId;
 use abide_model::protocol::Failure;
 use abide_model::transaction;
 use abide_sdk::client::{OutgoingRequest, TransportError, TypedHandlers};
+use tokio::sync::watch;
 
-use super::LocalTransport;
+use super::{LocalTransport, TokenStatus};
 use crate::engine::Requester;
 use crate::request::client_error::refused;
 use crate::request::permission::NotPermitted;
 use crate::request::{EngineError, permission};
-use crate::shutdown::Stop;
 
 /// The permissions of a client. The default is the trusted client.
 #[derive(Clone, Default)]
@@ -36,7 +36,7 @@ pub(crate) struct ClientRights {
     pub(crate) typed: TypedHandlers,
     pub(crate) allows_private: bool,
     /// Present if a token has verified the caller. It is checked for as long as a clone of this exists.
-    pub(crate) token_end: Option<Arc<Stop>>,
+    pub(crate) token: Option<watch::Receiver<TokenStatus>>,
 }
 
 impl ClientRights {

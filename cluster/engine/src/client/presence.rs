@@ -23,8 +23,8 @@ impl LocalTransport {
     async fn join_as(&self, request: OutgoingRequest, value: Bytes, id: String) -> Result<JoinedRoom, TransportError> {
         self.check_request(&request)?;
         let reads_causes = self.reads_causes();
-        let token_end = self.rights.token_end.clone();
-        let member = NewMember { id: id.clone(), value, sequence: 0, has_lease: false, token_end };
+        let token = self.rights.token.clone();
+        let member = NewMember { id: id.clone(), value, sequence: 0, has_lease: false, token };
         let joined = self.engine.join(self.untraced(request), member).await;
         let membership = joined.map_err(|end| error_of(end, reads_causes))?;
 

@@ -1,7 +1,7 @@
 //! Converts the engine's errors into those of the SDK's clients.
 
 use abide_host::Refusal;
-use abide_model::error::HANDLER_HELD;
+use abide_model::error::{HANDLER_HELD, NO_LEADER};
 use abide_model::id::InvocationId;
 use abide_sdk::client::TransportError;
 
@@ -27,6 +27,9 @@ pub(crate) fn refused(id: Option<InvocationId>, error: EngineError) -> Transport
             Refusal::OutcomeUnknown | Refusal::Interrupted => TransportError::OutcomeUnknown { id, message },
             Refusal::NotFound => TransportError::NotFound { message },
             refusal if refusal.is_code_elsewhere() || refusal.code() == HANDLER_HELD => {
+                TransportError::Overloaded { message, retry_after: None }
+            }
+            Refusal::Invalid(failure) if failure.has_code(NO_LEADER) => {
                 TransportError::Overloaded { message, retry_after: None }
             }
             Refusal::Invalid(failure) => {

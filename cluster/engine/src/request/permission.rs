@@ -1,8 +1,6 @@
 //! Decides which handlers and keys an identity may call.
 
 use abide_api::{Identity, Role};
-use abide_host::Refusal;
-use abide_model::error::UNAUTHENTICATED;
 use abide_model::protocol::caller;
 use abide_model::protocol::{Failure, Header};
 use abide_model::transaction;
@@ -142,11 +140,4 @@ pub fn check_target(identity: &Identity, service: &str, key: Option<&str>) -> Re
 
 fn permit(is_allowed: bool, reason: impl FnOnce() -> String) -> Result<(), NotPermitted> {
     if is_allowed { Ok(()) } else { Err(NotPermitted(reason())) }
-}
-
-/// Returns the refusal for a client whose token was valid when the client was created.
-pub(crate) fn ended_token() -> Refusal {
-    let text = "the caller's token is no longer valid, or the node cannot check it; authenticate again";
-    let failure = Failure::coded(401, UNAUTHENTICATED, text.to_owned());
-    Refusal::Invalid(failure)
 }

@@ -1,15 +1,15 @@
 //! Verifies tokens for a program's own routes, by the rules of the ingress.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use abide_api::Identity;
-use abide_engine::client::LocalTransport;
+use abide_engine::client::{LocalTransport, TokenStatus};
 use abide_engine::request::permission::{self, NotPermitted};
-use abide_engine::shutdown::Stop;
 use abide_model::quota::QuotaSubject;
 use abide_sdk::Client;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
+use tokio::sync::watch;
 
 use super::access::with_stored_names;
 use super::error::IngressError;
@@ -51,6 +51,7 @@ impl VerifiedCaller {
     /// apply, and so do the token's services and key prefixes.
     ///
     /// About a second after the token is revoked or expires, its watches and rooms end, and its requests get 401.
+    /// They also end if the node cannot check the token. Requests then fail as in any outage, until it can again.
     #[must_use]
     pub fn client(&self) -> Client {
         self.client.clone()
@@ -129,29 +130,43 @@ impl IngressState {
         self.engine.cluster().quotas().count_request(QuotaSubject::Token(&identity.name))?;
 
         let identity = with_stored_names(self.engine.registry(), identity);
-        let token_end = Arc::new(Stop::default());
+        let (statuses, token) = watch::channel(TokenStatus::Valid);
         let credential = credential.map(str::to_owned);
-        tokio::spawn(Arc::clone(self).follow_token(credential, Arc::clone(&identity), Arc::downgrade(&token_end)));
+        tokio::spawn(Arc::clone(self).follow_token(credential, Arc::clone(&identity), statuses));
 
-        let transport = LocalTransport::for_caller(self.engine.clone(), Arc::clone(&identity), token_end);
+        let transport = LocalTransport::for_caller(self.engine.clone(), Arc::clone(&identity), token);
         Ok(VerifiedCaller { identity, client: Client::new(Arc::new(transport)) })
     }
 
-    /// Requests `token_end` once `credential` no longer proves `identity`. Returns early if the client is dropped, or if
-    /// the node stops, because a route's cleanup may still call handlers.
-    async fn follow_token(self: Arc<Self>, credential: Option<String>, identity: Arc<Identity>, token_end: Weak<Stop>) {
+    /// Checks `credential` until it no longer proves `identity`. Returns early if the client is dropped, or if the node
+    /// stops, because a route's cleanup may still call handlers.
+    async fn follow_token(
+        self: Arc<Self>,
+        credential: Option<String>,
+        identity: Arc<Identity>,
+        statuses: watch::Sender<TokenStatus>,
+    ) {
         loop {
             tokio::select! {
                 () = self.stopping.requested() => return,
+                () = statuses.closed() => return,
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
-            let Some(token_end) = token_end.upgrade() else { return };
 
-            let verified = self.authenticator.authenticate(credential.as_deref()).await;
-            let current = verified.ok().flatten().map(|current| with_stored_names(self.engine.registry(), current));
-            if current.as_ref() != Some(&identity) {
-                return token_end.request();
+            let status = self.token_status(credential.as_deref(), &identity).await;
+            statuses.send_if_modified(|known| std::mem::replace(known, status) != status);
+            if status == TokenStatus::Ended {
+                return;
             }
         }
+    }
+
+    async fn token_status(&self, credential: Option<&str>, identity: &Arc<Identity>) -> TokenStatus {
+        let current = match self.authenticator.authenticate(credential).await {
+            Ok(current) => current.map(|current| with_stored_names(self.engine.registry(), current)),
+            Err(denial) if denial.status == StatusCode::SERVICE_UNAVAILABLE => return TokenStatus::Unknown,
+            Err(_) => None,
+        };
+        if current.as_ref() == Some(identity) { TokenStatus::Valid } else { TokenStatus::Ended }
     }
 }

@@ -1,6 +1,5 @@
 //! One member on this node: its admission, its handle, and the task that checks its access after each commit.
 
-use std::future::pending;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -9,16 +8,17 @@ use abide_macros::boxed;
 use abide_model::command::{Invoke, Outcome, OutcomeKind};
 use abide_model::id::PartitionId;
 use bytes::Bytes;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::link::Link;
 use super::rooms::{Connection, LocalRoom};
 use super::{GRACE, MemberChanges, Presence, checked_json};
 use crate::changes::Changes;
+use crate::client::TokenStatus;
 use crate::cluster::wire::{MemberEvent, MemberState, RoomKey};
 use crate::engine::Subscription;
-use crate::request::{EngineError, permission};
-use crate::shutdown::Stop;
+use crate::request::EngineError;
 
 /// Time that an admitted member waits for its first list.
 const LIST_TIMEOUT: Duration = GRACE;
@@ -34,7 +34,7 @@ pub struct NewMember {
     /// members outlast an outage.
     pub has_lease: bool,
     /// Ends a member of a program's route together with its token. The ingress ends its own responses.
-    pub token_end: Option<Arc<Stop>>,
+    pub token: Option<watch::Receiver<TokenStatus>>,
 }
 
 /// The reason why a member is not, or no longer, in its room.
@@ -77,7 +77,7 @@ impl Presence {
         let target = invoke.target.clone().unwrap_or_default();
         let room = RoomKey { service: target.service, key: target.key.unwrap_or_default(), handler: target.handler };
         let turn = self.declared_turn(&room);
-        let NewMember { id, sequence, has_lease, token_end, .. } = member;
+        let NewMember { id, sequence, has_lease, token, .. } = member;
         let state = MemberState { id: id.clone(), info, value, sequence };
         let connection = Arc::new(Connection { room, id, has_lease, end: OnceLock::new(), ended: Changes::new() });
         let link = self.link(partition);
@@ -101,7 +101,7 @@ impl Presence {
         // The argument may be a slice of a connection's buffer.
         let invoke = Invoke { input: Bytes::copy_from_slice(&invoke.input), ..invoke };
         let check = AccessCheck { presence: self.clone(), link, connection, partition, invoke };
-        self.spawn(check.run(subscription, token_end));
+        self.spawn(check.run(subscription, token));
         let listed = async move {
             let first = timeout(LIST_TIMEOUT, read_room(&membership.link, &membership.connection, |_| Some(()))).await;
             first.map_err(|_| Refusal::NotLeader)??;
@@ -203,23 +203,17 @@ struct AccessCheck {
 }
 
 impl AccessCheck {
-    async fn run(self, subscription: Subscription, token_end: Option<Arc<Stop>>) {
+    async fn run(self, subscription: Subscription, mut token: Option<watch::Receiver<TokenStatus>>) {
         let mut ended = self.connection.ended.watch();
         if self.connection.end.get().is_some() {
             return;
         }
-        let token_ended = async {
-            match &token_end {
-                Some(end) => end.requested().await,
-                None => pending().await,
-            }
-        };
 
         let (end, has_grace) = tokio::select! {
             biased;
             _ = ended.changed() => return,
             // A token may merely have expired, and its owner then returns with the next one.
-            () = token_ended => (permission::ended_token().into(), true),
+            refusal = TokenStatus::next_refusal(token.as_mut()) => (refusal.into(), true),
             end = self.follow(subscription) => {
                 let has_grace = is_outage(&end);
                 (end, has_grace)

@@ -74,7 +74,7 @@ impl IngressState {
     ) -> Result<CallerMembership, ReadError> {
         watch::clean_headers(routed.head, &mut invoke.headers);
         let id = member.id(&routed.caller);
-        let member = NewMember { id, value: member.value, sequence: member.sequence, has_lease: true, token_end: None };
+        let member = NewMember { id, value: member.value, sequence: member.sequence, has_lease: true, token: None };
         let membership = self.engine.join(invoke, member).await.map_err(|end| error_for(&routed.caller, end))?;
         Ok(CallerMembership { membership, caller: routed.caller.clone() })
     }

@@ -9,6 +9,7 @@ mod build_2;
 mod deliveries;
 mod drills;
 mod faulty;
+mod kiosk;
 mod large;
 mod life;
 mod live;
@@ -41,6 +42,7 @@ fn main() -> ExitCode {
         "desk" => samples::desk::serve(),
         "drills" => drills::serve(),
         "faulty" => faulty::serve(),
+        "kiosk" => kiosk::serve(),
         "large" => large::serve(),
         "life" => life::serve(),
         "live" => live::serve(),
