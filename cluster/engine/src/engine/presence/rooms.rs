@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use abide_host::Refusal;
-use abide_model::error::OVERLOADED;
+use abide_model::error::{CONFLICT, OVERLOADED};
 use abide_model::presence::MEMBERS_MAX;
 use abide_model::protocol::Failure;
 
@@ -214,5 +214,5 @@ impl Connection {
 
 /// Returns a refusal after which a client joins again.
 fn unavailable(reason: &str) -> Refusal {
-    Refusal::Invalid(Failure::new(503, format!("{reason}; join again")))
+    Refusal::Invalid(Failure::coded(503, CONFLICT, format!("{reason}; join again")))
 }
