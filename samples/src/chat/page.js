@@ -62,6 +62,7 @@ const client = new Client({
   onConnection(state) {
     isLive = state === "live";
     showStatus();
+    showPeople();
   },
 });
 
@@ -98,17 +99,19 @@ function showMessages(messages) {
 
 /** A person has one presence for each tab, and briefly two after a reload. The page shows each name once. */
 function showPeople() {
-  const online = new Set(presences.map(({ info }) => info));
+  // Without a connection, the last list may be long outdated.
+  const current = isLive ? presences : [];
+  const online = new Set(current.map(({ info }) => info));
   const items = names.map((name) => {
     const item = element("li", name);
     item.classList.toggle("online", online.has(name));
-    item.title = online.has(name) ? "Online" : "Away";
+    if (isLive) item.title = online.has(name) ? "Online" : "Away";
     return item;
   });
   find("members", HTMLElement).replaceChildren(...items);
 
   // Another client may send any JSON as its value.
-  const typing = new Set(presences.filter(({ value }) => value?.is_typing === true).map(({ info }) => info));
+  const typing = new Set(current.filter(({ value }) => value?.is_typing === true).map(({ info }) => info));
   typing.delete(member);
   const verb = typing.size === 1 ? "is" : "are";
   find("typing", HTMLElement).textContent = typing.size > 0 ? `${NAME_LIST.format(typing)} ${verb} typing…` : "";

@@ -179,9 +179,11 @@ async fn tab_with_its_node_restarted_resumes_without_duplicates() {
     say(&tab, "retried").await;
     say(&tab, "second").await;
     shows(&tab, &lines(&["retried", "second"])).await;
+    shows_online(&tab, json!(["ada"])).await;
 
     cluster.kill(0);
     tab.sees("Connecting").await;
+    shows_online(&tab, json!([])).await;
     say(&tab, "offline").await;
     cluster.restart(0);
     shows(&tab, &lines(&["retried", "second", "offline"])).await;
