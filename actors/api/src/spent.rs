@@ -48,7 +48,7 @@ impl SpentOn {
             Self::Steps => "steps",
             Self::Calls => "calls",
             Self::Sleep => "sleeps",
-            Self::Signals => "signals and promises",
+            Self::Signals => "waiting for events",
             Self::Limits => "limits",
             Self::Retries => "failed attempts",
             Self::Paused => "paused",
