@@ -40,6 +40,9 @@ pub struct StateRestore {
     /// The number that ties stored results to the earlier state. Unless the key still has it, a new life begins.
     #[serde(default)]
     pub life: u64,
+    /// The presence handlers that had members then. Their `occupied` turns learn of the changes since.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub occupied: Vec<String>,
 }
 
 impl StateRestore {
@@ -48,7 +51,7 @@ impl StateRestore {
     pub fn new(key: String, version: String, as_of: Time, image: &StateImage) -> Self {
         let fields = image.fields.iter().map(|(name, value)| (name.clone(), STANDARD.encode(value))).collect();
         let collections = image.collections.iter().map(Into::into).collect();
-        Self { key, version, as_of, fields, collections, life: image.life }
+        Self { key, version, as_of, fields, collections, life: image.life, occupied: image.occupied.clone() }
     }
 }
 

@@ -252,6 +252,7 @@ impl Machine {
         command::apply(&mut txn, command)?;
         rule::route::settle(&mut txn)?;
         rule::removal::settle(&mut txn)?;
+        rule::occupancy::settle(&mut txn)?;
         rule::key_wait::settle(&mut txn)?;
         rule::erasure::withhold_attempts(&mut txn)?;
         // Indexes and feeds are derived from the net changes of the command, so they come last.

@@ -12,6 +12,7 @@ use abide_model::effect::Effect;
 use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
 use abide_model::level;
 use abide_model::limits::{NUMBERS_SKIPPED_MIN, SCANNED_BYTES_PER_COMMAND_SOFT_MAX};
+use abide_model::occupancy::Occupy;
 use abide_model::quota::Quotas;
 use abide_model::table::{Completions, InvocationRow, Invocations, Journals, Objects, Results, Table, result};
 use abide_model::view::{RawView, ReadError, RowKey, View as _, WriteOp, decode_row};
@@ -67,6 +68,8 @@ pub(crate) struct Txn<'v> {
     pub(crate) local: VecDeque<OutboxMessage>,
     /// The objects whose repeating timers and occupancy end before the command does.
     pub(crate) deleted_objects: Vec<ObjectId>,
+    /// The objects with an earlier state, each with its [`abide_model::image::RestoreStep::departures`].
+    pub(crate) restored_objects: Vec<(ObjectId, Vec<Occupy>)>,
     /// The objects whose waiters may have become due.
     pub(crate) key_reviews: Vec<Review>,
     /// The journal entries of the invocations that this command has killed.
@@ -106,6 +109,7 @@ impl<'v> Txn<'v> {
             transition,
             local: VecDeque::new(),
             deleted_objects: Vec::new(),
+            restored_objects: Vec::new(),
             key_reviews: Vec::new(),
             killed_entries: 0,
         }

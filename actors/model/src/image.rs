@@ -9,9 +9,9 @@ use prost::Message;
 use sha2::{Digest as _, Sha256};
 
 use crate::collection::{CollectionHead, CollectionId, CollectionRow, EntryChange, KEY_END, index_key, row_key};
-use crate::command::StateVersion;
+use crate::command::{Occupy, StateVersion};
 use crate::id::ObjectId;
-use crate::table::{self, Entries, Fields, LogRestore, Objects, RestoredLogs};
+use crate::table::{self, Entries, Fields, LogRestore, Objects, Occupancies, OccupancyKey, RestoredLogs};
 use crate::view::{RawView, ReadError, View as _};
 
 /// Maximum entries of an [`EntryChunk`].
@@ -29,6 +29,8 @@ pub struct StateImage {
     pub fields: Fields,
     /// The collections that a field refers to, in the order of those fields. Each log has all its restores.
     pub collections: Vec<CollectionRow>,
+    /// The presence handlers that have members, as far as the fields know.
+    pub occupied: Vec<String>,
 }
 
 impl StateImage {
@@ -44,7 +46,13 @@ impl StateImage {
         for log in collections.iter_mut().filter(|collection| collection.head.is_log) {
             log.restores = log.history(view.get::<RestoredLogs>(&log.id)?.unwrap_or_default()).restores;
         }
-        Ok(Self { version, life: row.life, fields, collections })
+        let (from, to) = OccupancyKey::bounds_of(object);
+        let mut occupied = Vec::new();
+        view.scan_bytes::<Occupancies>(&from, &to, &mut |key, _| {
+            occupied.push(key.handler);
+            ControlFlow::Continue(())
+        })?;
+        Ok(Self { version, life: row.life, fields, collections, occupied })
     }
 
     #[must_use]
@@ -177,6 +185,9 @@ pub struct RestoreStep {
     /// The [`StateImage::life`] of the earlier state.
     #[prost(fixed64, tag = "4")]
     pub life: u64,
+    /// For each [`StateImage::occupied`], the command that applies if its members have left since. Since level 17.
+    #[prost(message, repeated, tag = "5")]
+    pub departures: Vec<Occupy>,
 }
 
 /// Entries for a collection under its new id. A chunk sets only the first three fields.

@@ -8,6 +8,9 @@ use prost::Message;
 
 use crate::command::Target;
 use crate::id::ObjectId;
+use crate::raw::RowKey;
+use crate::table::key::KeyWriter;
+use crate::table::{Objects, Occupancies, Table as _};
 
 /// The unfinished runs of one `occupied` turn on one object. A further change cancels out with the newest run.
 pub const WAITING_TURNS_MAX: usize = 16;
@@ -45,6 +48,16 @@ pub struct Occupy {
 pub struct OccupancyKey {
     pub object: ObjectId,
     pub handler: String,
+}
+
+impl OccupancyKey {
+    /// Returns the range of the row keys of `object`.
+    #[must_use]
+    pub fn bounds_of(object: &ObjectId) -> (RowKey, RowKey) {
+        let mut prefix = KeyWriter::new(Occupancies::TAG);
+        Objects::write_key(object, &mut prefix);
+        prefix.prefix_bounds()
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -11,20 +11,18 @@
 //! | [`WAITING_TURNS_MAX`] runs wait for the key | the row changes, and the newest run is withdrawn |
 //! | otherwise | the row changes, and the turn enters the mailbox |
 //! | the object is deleted, cleared, erased or expires | its rows and its waiting turns end |
+//! | an operator restores the object | its turns receive the difference between the earlier rows and the present ones |
 
 use abide_model::command::{Access, Form, Invoke, Occupy, Target};
 use abide_model::effect::Answer;
 use abide_model::id::{InvocationId, ObjectId, PartitionKey};
 use abide_model::occupancy::{OccupiedTurnsRow, WAITING_TURNS_MAX};
-use abide_model::table::key::KeyWriter;
-use abide_model::table::{
-    InvocationRow, Invocations, Objects, Occupancies, OccupancyKey, OccupancyRow, OccupiedTurns, Table as _,
-};
+use abide_model::table::{InvocationRow, Invocations, Objects, Occupancies, OccupancyKey, OccupancyRow, OccupiedTurns};
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
 use super::complete::{self, EndCause, Record};
-use super::{accept, control, erasure, mailbox, new_id, refusal, signal, start, state};
+use super::{accept, control, erasure, mailbox, new_id, refusal, route, signal, start, state};
 use crate::txn::Txn;
 
 pub(crate) fn carry_out(txn: &mut Txn<'_>, command: &Occupy) -> Result<Answer, ReadError> {
@@ -66,11 +64,47 @@ pub(crate) fn carry_out(txn: &mut Txn<'_>, command: &Occupy) -> Result<Answer, R
     Ok(Answer::Done)
 }
 
+/// Tells the objects that this command has restored how their rooms have changed since their earlier state.
+#[inline]
+pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
+    while let Some((object, departures)) = txn.restored_objects.pop() {
+        compare_with_earlier(txn, &object, &departures)?;
+        route::settle(txn)?;
+    }
+    Ok(())
+}
+
+/// `departures` has one command for each handler that was occupied in the restored state.
+#[cold]
+fn compare_with_earlier(txn: &mut Txn<'_>, object: &ObjectId, departures: &[Occupy]) -> Result<(), ReadError> {
+    let key_of = |departure: &Occupy| {
+        let handler = departure.target.clone().unwrap_or_default().handler;
+        OccupancyKey { object: object.clone(), handler }
+    };
+    // The leader follows a room with members, so it reports that room again.
+    for key in keys_of(txn, object)? {
+        if departures.iter().all(|departure| key_of(departure) != key) {
+            txn.delete::<Occupancies>(&key);
+        }
+    }
+
+    // It does not follow an empty room.
+    for departure in departures {
+        let key = key_of(departure);
+        if txn.get::<Occupancies>(&key)?.is_some() {
+            continue;
+        }
+        txn.put::<Occupancies>(&key, &OccupancyRow { turn: departure.turn.clone() });
+        if carry_out(txn, departure)? != Answer::Done {
+            txn.delete::<Occupancies>(&key);
+        }
+    }
+    Ok(())
+}
+
 /// Returns the occupied handlers of `object`.
 fn keys_of(txn: &Txn<'_>, object: &ObjectId) -> Result<Vec<OccupancyKey>, ReadError> {
-    let mut prefix = KeyWriter::new(Occupancies::TAG);
-    Objects::write_key(object, &mut prefix);
-    let (from, to) = prefix.prefix_bounds();
+    let (from, to) = OccupancyKey::bounds_of(object);
     txn.keys::<Occupancies>(&from, &to)
 }
 

@@ -63,7 +63,7 @@ pub(super) async fn switch(
     Path(name): Path<String>,
     body: Body,
 ) -> Result<Response, AdminError> {
-    let StateRestore { key, version, fields, collections, life, as_of: _ } = request::json(&body)?;
+    let StateRestore { key, version, fields, collections, life, occupied, as_of: _ } = request::json(&body)?;
     let named = StatePath { name, key }.checked(&engine)?;
     let (mut edit, mut step) = condition(&version)?;
     step.life = life;
@@ -74,7 +74,10 @@ pub(super) async fn switch(
         step.collections.push(bind(collection, &mut edit.changes)?);
     }
     refuse_omitted_collections(&edit.changes, &step.collections)?;
-    let (id, pending) = engine.restore_state(super::object(&engine, named.service, named.key)?, &edit, step)?;
+
+    let object = super::object(&engine, named.service, named.key)?;
+    step.departures = engine.presence().departures(&object, &occupied);
+    let (id, pending) = engine.restore_state(object, &edit, step)?;
     super::wait_for_edit(id, pending, StatusCode::OK).await
 }
 

@@ -27,6 +27,7 @@ use abide_model::error::{BUILD_TOO_OLD, TOO_LARGE, UNSUPPORTED};
 use abide_model::id::{InvocationId, Millis, ObjectId};
 use abide_model::image::{CollectionLoad, RestoreMark, RestoreStep};
 use abide_model::index::claim::Reservation;
+use abide_model::level;
 use abide_model::limits::{ENTRY_CHANGES_MAX, STAGED_ENTRIES_RETENTION_MS, SizeLimits};
 use abide_model::protocol::Failure;
 use abide_model::table::{
@@ -126,6 +127,9 @@ impl<'a> StateRestore<'a> {
         } else {
             self.switch(txn, &changes)?;
             state::publish(txn, self.object, row.state_ttl_ms, "")?;
+            if txn.has_level(level::PRESENCE) {
+                txn.restored_objects.push((self.object.clone(), self.step.departures.clone()));
+            }
         }
         Ok(Outcome::success(Bytes::new()))
     }

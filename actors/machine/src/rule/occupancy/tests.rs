@@ -2,12 +2,14 @@ use abide_model::command::{Body, Invoke, Next, Occupy, StateEdit, Target, Turn, 
 use abide_model::effect::{Answer, Effect};
 use abide_model::erasure::{Erasure, ErasureCommand, ErasureId, KeySelection, Removal};
 use abide_model::id::Millis;
+use abide_model::image::{RestoreMark, RestoreStep};
 use abide_model::limits::NAME_BYTES_MAX;
 use abide_model::occupancy::WAITING_TURNS_MAX;
 use abide_model::protocol::{Input, caller};
 use abide_model::quota::Quotas;
 use abide_model::table::{Invocations, Letters, Mailboxes, Objects, Occupancies, OccupiedTurns};
 use bytes::Bytes;
+use prost::Message as _;
 
 use crate::testing::*;
 
@@ -269,4 +271,35 @@ fn failed_or_killed_turn_leaves_the_row() {
     world.apply(order(id_of_key("k", 2), Verb::Kill));
     world.apply(flip(3, true));
     assert_eq!(queued_arguments(&world), [true]);
+}
+
+/// Restores `k` to a state in which `viewers` was occupied, or was not.
+fn restore(world: &mut World, was_occupied: bool) {
+    let edit = StateEdit { expected: Some(world.object().version()), replace: true, changes: vec![set("a", "0")] };
+    let departures = Vec::from_iter(was_occupied.then(|| report(51, false)));
+    let step = Some(RestoreStep { departures, ..RestoreStep::default() });
+    let input = [edit.encode_to_vec(), RestoreMark { step }.encode_to_vec()].concat().into();
+    world.apply(invoked(Invoke { id: bytes(id_of_key("k", 50)), input, ..invoke(50, edit_on("k")) }));
+}
+
+#[test]
+fn restored_object_receives_the_changes_of_its_room_since_then() {
+    let mut world = with_state();
+    restore(&mut world, true);
+    assert_eq!(queued_arguments(&world), [false]);
+    assert!(occupied_handlers(&world).is_empty());
+
+    let mut world = occupied();
+    restore(&mut world, false);
+    world.apply(flip(2, true));
+    assert_eq!(queued_arguments(&world), [true]);
+}
+
+#[test]
+fn restored_object_with_an_unchanged_room_receives_no_turn() {
+    for (mut world, is_occupied) in [(with_state(), false), (occupied(), true)] {
+        restore(&mut world, is_occupied);
+        world.apply(flip(2, is_occupied));
+        assert!(queued_arguments(&world).is_empty());
+    }
 }

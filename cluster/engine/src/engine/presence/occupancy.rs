@@ -3,13 +3,14 @@
 //! A room's task compares both again after each change of either. It therefore needs no memory of earlier commands, and
 //! also covers a lost proposal, a key that gets its state later, and an object that is deleted and created again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use abide_host::Refusal;
 use abide_host::admission::{HandlerRequest, admit};
 use abide_model::command::{Body, Occupy, Target};
-use abide_model::id::{InvocationId, PartitionKey};
+use abide_model::id::{InvocationId, ObjectId, PartitionKey};
 use abide_model::table::{self, Objects, Occupancies, OccupancyKey, Table as _};
 use abide_model::view::{RawView, ReadError, View as _};
 use abide_partition::object_hash;
@@ -140,6 +141,18 @@ impl Presence {
             self.0.router.control_here(led.partition, command).await?;
         }
         Ok(comparison)
+    }
+
+    /// Returns the commands that empty the rooms of `handlers`, for the restore of an object that knew them as occupied.
+    /// A handler without an `occupied` turn in this node's build gets none.
+    #[must_use]
+    pub fn departures(&self, object: &ObjectId, handlers: &[String]) -> Vec<Occupy> {
+        let mut commands = Vec::new();
+        for handler in BTreeSet::from_iter(handlers) {
+            let room = RoomKey { service: object.service.clone(), key: object.key.clone(), handler: handler.clone() };
+            commands.extend(self.declared_turn(&room).map(|turn| self.command(&room, false, turn)));
+        }
+        commands
     }
 
     /// Returns the room's `occupied` turn in this node's build.
