@@ -32,7 +32,7 @@ use crate::txn::Txn;
 pub(crate) fn apply(txn: &mut Txn<'_>, command: Command) -> Result<(), ReadError> {
     let request = command.request;
     match command.body {
-        Some(Body::LeaderStart(start)) => leader_start::apply(txn, start.build),
+        Some(Body::LeaderStart(start)) => leader_start::apply(txn, &start),
         Some(Body::Meta(order)) => meta::apply(txn, request, order),
         Some(_) if txn.partition() == PartitionId::META => {
             meta::refuse_other(txn, request);

@@ -24,3 +24,11 @@ impl ActiveBuildRow {
         self.build == 0 || self.build == build
     }
 }
+
+/// The build of the latest leader that has started work. It tells a deploy from a failover.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct StartedBuildRow {
+    /// The fingerprint of the program.
+    #[prost(fixed64, tag = "1")]
+    pub build: u64,
+}

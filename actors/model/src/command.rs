@@ -153,6 +153,10 @@ pub struct LeaderStart {
     /// The leader's build. Unless [`ActiveBuildRow::admits`] it, no work starts. A sole voter names none.
     #[prost(fixed64, optional, tag = "2")]
     pub build: Option<u64>,
+    /// The build that becomes the [`crate::active_build::StartedBuildRow`], or 0. A sole voter names it too. Since
+    /// level 17.
+    #[prost(fixed64, tag = "3")]
+    pub started_build: u64,
 }
 
 /// Determines which handlers may run concurrently on one key.

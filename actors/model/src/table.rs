@@ -35,6 +35,7 @@
 //! | 1B | [`Takeovers`] | – | how far the leader has searched for the work of earlier ones |
 //! | 1C | [`ActiveBuilds`] | – | the build that runs the code |
 //! | 1D | [`TypeHistories`] | service | the accepted forms of its state; in [`PartitionId::META`] only |
+//! | 1E | [`StartedBuilds`] | – | the build of the latest leader |
 //! | 20 | [`AccessPolicy`] | – | whether tokens are required; this and all below in [`PartitionId::META`] only |
 //! | 21 | [`AccessTokens`] | name | a token, with the hash of its secret |
 //! | 22 | [`AuditEntries`] | class u8, seq u64 | an entry of the audit log |
@@ -312,6 +313,12 @@ table! {
 table! {
     /// The row exists while only one build may run the partition's code. Since level 15.
     ActiveBuilds, 0x1C, "active builds", () => crate::active_build::ActiveBuildRow,
+    |_key, _out| {}, |_parts| { Some(()) },
+    |_key, _value| RowOwner::Discarded
+}
+table! {
+    /// Since level 17.
+    StartedBuilds, 0x1E, "started builds", () => crate::active_build::StartedBuildRow,
     |_key, _out| {}, |_parts| { Some(()) },
     |_key, _value| RowOwner::Discarded
 }

@@ -85,6 +85,8 @@ pub(crate) struct PartitionModel {
     /// Whether the leader has announced its end.
     is_leaving: bool,
     pub(crate) active_build: Option<ActiveBuildRow>,
+    /// The build of the latest admitted leader that named one, or 0.
+    started_build: u64,
     /// The terms whose leaders were admitted, with the builds that they named.
     pub(crate) started_terms: BTreeMap<u64, Option<u64>>,
     /// By invocation: the number of its failures, cut-offs, orders and unplanned losses of a leader.
@@ -201,6 +203,7 @@ pub(crate) struct InvocationModel {
     awaits_code: bool,
     /// Whether it has ever freed its key. It lacks the key while it has no `seq`.
     is_key_waiter: bool,
+    waiting_build: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -448,6 +451,7 @@ impl PartitionModel {
             lease: None,
             awaits_code: false,
             is_key_waiter: false,
+            waiting_build: 0,
         };
         self.invocations.insert(id, inv);
     }

@@ -37,6 +37,7 @@ const DECISIONS: &[(&str, Decision)] = &[
     // Each command that runs a chunk of an erasure first moves these positions to existing rows.
     ("Takeovers", Follows(&["Invocations"])),
     ("ActiveBuilds", NoData),
+    ("StartedBuilds", NoData),
     ("TypeHistories", NoData),
     ("Promises", Scanned),
     ("Expiries", Follows(&["Completions", "Objects", "Entries", "Promises"])),

@@ -1,6 +1,7 @@
 //! Starts a leadership. All due and running work starts again, because the previous host is gone or its results are now
 //! ignored. Draining attempts are the exception.
 
+use abide_model::command::LeaderStart;
 use abide_model::effect::Effect;
 use abide_model::id::PartitionId;
 use abide_model::table::{ActiveBuilds, Direction, Outbox, Sequences, Table, Timers};
@@ -15,15 +16,15 @@ const SHIPPED_MESSAGES_MAX: usize = 256;
 /// Bytes of messages after which the command reads only the first one for each target.
 const SHIPPED_BYTES_SOFT_MAX: usize = 8 << 20;
 
-pub(super) fn apply(txn: &mut Txn<'_>, build: Option<u64>) -> Result<(), ReadError> {
+pub(super) fn apply(txn: &mut Txn<'_>, start: &LeaderStart) -> Result<(), ReadError> {
     // A leader with another build hands over, or repeats this command once it has activated its own.
-    if let Some(build) = build
+    if let Some(build) = start.build
         && !txn.get::<ActiveBuilds>(&())?.unwrap_or_default().admits(build)
     {
         return Ok(());
     }
     takeover::begin(txn)?;
-    deploy_wakeup::wake_all(txn)?;
+    deploy_wakeup::wake_all(txn, start.started_build)?;
     ship_outbox(txn)?;
     let (from, to) = Timers::whole();
     if let Some((key, _)) = txn.view_before().first::<Timers>(&from, &to)? {

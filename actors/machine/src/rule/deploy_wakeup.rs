@@ -4,12 +4,17 @@
 //!   repeats its requests, so a changed limit applies although no new flow arrives. An unchanged request keeps its place
 //!   in the queue.
 //! - Invocations that wait for code, since [`history::CODE_WAKES`].
+//! - Flows that have freed their key under another build. A mended condition may hold although the object never changes
+//!   again. A failover within one build leaves these flows alone.
 //!
-//! A new leader wakes up to 128 flows that wait for permits in each 100 ms. Free permits go to those that wake first.
+//! A new leader wakes up to 128 of them in each 100 ms. Free permits go to those that wake first.
 
+use abide_model::active_build::StartedBuildRow;
 use abide_model::id::{InvocationId, Millis};
+use abide_model::level;
 use abide_model::table::{
-    Expiries, Expiry, ExpiryKey, Group, InvocationRow, Invocations, Status, StatusKind, Table, TimerKey, Timers,
+    Expiries, Expiry, ExpiryKey, Group, InvocationRow, Invocations, StartedBuilds, Status, StatusKind, Table, TimerKey,
+    Timers,
 };
 use abide_model::view::{ReadError, View as _};
 use prost::Message as _;
@@ -25,8 +30,17 @@ const WOKEN_MAX: usize = 128;
 /// The pause between two chunks, in ms. It leaves the handlers time for other work.
 const PAUSE_MS: u64 = 100;
 
-/// Wakes the first chunk.
-pub(crate) fn wake_all(txn: &mut Txn<'_>) -> Result<(), ReadError> {
+/// Returns the build of the latest leader, or 0 if none has named one.
+pub(crate) fn started_build(txn: &Txn<'_>) -> Result<u64, ReadError> {
+    Ok(txn.get::<StartedBuilds>(&())?.unwrap_or_default().build)
+}
+
+/// Records the `build` of a new leader, and wakes the first chunk.
+pub(crate) fn wake_all(txn: &mut Txn<'_>, build: u64) -> Result<(), ReadError> {
+    if txn.has_level(level::KEY_WAITS) && build != 0 && build != started_build(txn)? {
+        txn.put::<StartedBuilds>(&(), &StartedBuildRow { build });
+    }
+
     let has_any = |status| {
         let (from, to) = Group::listed(status, None, None);
         txn.view_before().first_key(&from, &to).map(|first| first.is_some())
@@ -45,6 +59,7 @@ pub(crate) fn wake_from(txn: &mut Txn<'_>, first: InvocationId) -> Result<usize,
 }
 
 fn wake(txn: &mut Txn<'_>, from: &[u8]) -> Result<usize, ReadError> {
+    let build = started_build(txn)?;
     let mut waiting = Vec::new();
     let mut read = 0;
     let mut bytes = 0;
@@ -56,14 +71,14 @@ fn wake(txn: &mut Txn<'_>, from: &[u8]) -> Result<usize, ReadError> {
         }
         read += 1;
         bytes += row.encoded_len();
-        if is_waiter(&row) {
+        if is_waiter(&row, build) {
             waiting.push(id);
         }
         true
     })?;
     for id in waiting {
         // The scan does not see the earlier writes of this command.
-        let Some(mut row) = txn.get::<Invocations>(&id)?.filter(is_waiter) else { continue };
+        let Some(mut row) = txn.get::<Invocations>(&id)?.filter(|row| is_waiter(row, build)) else { continue };
         if let Some(Status::BackingOff(due)) = row.status {
             txn.delete::<Timers>(&TimerKey::retry(Millis(due), id));
             postpone::retry(txn, id, &mut row)?;
@@ -81,8 +96,9 @@ fn wake(txn: &mut Txn<'_>, from: &[u8]) -> Result<usize, ReadError> {
     Ok(read)
 }
 
-fn is_waiter(row: &InvocationRow) -> bool {
+fn is_waiter(row: &InvocationRow, build: u64) -> bool {
     match row.status {
+        Some(Status::Suspended(_)) if row.has_freed_key() && row.waiting_build != build => true,
         Some(Status::Suspended(_)) => row.permits.iter().any(|claim| !claim.granted),
         Some(Status::BackingOff(_)) => row.awaits_code,
         _ => false,

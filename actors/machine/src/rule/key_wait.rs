@@ -8,6 +8,7 @@
 //! | a holder leaves, or an idle object changes | the first due waiter gets the key, before any message |
 //! | a holder names false conditions | those waiters are not due for the state that it has written |
 //! | a waiter would start, as for a timer, a cancellation or an operator's resume | it is due whatever the state is |
+//! | another build leads | each waiter is due once, because its condition may have changed |
 //! | a paused waiter is due | it gets the key and stays paused, like any paused holder |
 //! | a waiter ends without the key, as after a kill | it only leaves the list |
 
@@ -22,7 +23,7 @@ use abide_model::table::{Awaiting, InvocationRow, Invocations, Journals, Mailbox
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
-use super::{collection, edit, mailbox, notify, replay_boundary, start};
+use super::{collection, deploy_wakeup, edit, mailbox, notify, replay_boundary, start};
 use crate::txn::Txn;
 
 /// The way in which a flow frees its key.
@@ -87,6 +88,7 @@ pub(crate) fn free_key(
     txn.put::<Objects>(object, &state);
 
     row.is_key_waiter = true;
+    row.waiting_build = deploy_wakeup::started_build(txn)?;
     row.mailbox_seq = None;
     start::rest(txn, id, row, Status::Suspended(awaiting));
     txn.emit(Effect::Abort { invocation: id, object: Some(object.clone()) });

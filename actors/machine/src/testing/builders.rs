@@ -242,7 +242,7 @@ pub(crate) fn fire() -> Body {
 }
 
 pub(crate) fn lead(term: u64) -> Body {
-    Body::LeaderStart(LeaderStart { term, build: None })
+    Body::LeaderStart(LeaderStart { term, ..LeaderStart::default() })
 }
 
 pub(crate) fn message<M: Message>(code: Code, message: &M) -> FlowMessage {

@@ -156,7 +156,7 @@ fn body() -> impl Strategy<Value = Body> {
     let deliver = (0..3u32, firsts, prop::collection::vec(outbox_messages(), 0..4))
         .prop_map(|(from, first, messages)| Body::Deliver(Deliver { from, first, messages, cut: 0 }));
     prop_oneof![
-        1 => (1..4u64).prop_map(|term| Body::LeaderStart(LeaderStart { term, build: None })),
+        1 => (1..4u64).prop_map(|term| Body::LeaderStart(LeaderStart { term, build: None, started_build: term })),
         6 => invokes().prop_map(|invoke| Body::Invoke(Box::new(invoke))),
         6 => turns().prop_map(Body::Turn),
         12 => append,

@@ -23,7 +23,7 @@ fn golden_bytes() {
     let entry = Entry {
         proposed_at: 1000,
         commands: vec![
-            Command::new(Body::LeaderStart(LeaderStart { term: 2, build: None })),
+            Command::new(Body::LeaderStart(LeaderStart { term: 2, ..LeaderStart::default() })),
             Command { request: 9, body: Some(Body::Turn(turn)) },
             Command::new(Body::FireTimers(FireTimers {})),
         ],

@@ -47,7 +47,7 @@ impl RowOwner {
             Counts Deployments CrowdedMailboxes AccessPolicy AccessTokens AuditEntries AuditBounds Receipts Entries
             Limits LimitQueues Permits FeedDefinitions FeedChanges FeedSubjects RestoredLogs Erasures ActiveErasures
             AwaitingErasure ErasedRequests UnauditedErasures IndexDefinitions IndexRows IndexCounts LaterParts Prepared
-            RepeatingTimers Occupancies OccupiedTurns
+            RepeatingTimers Occupancies OccupiedTurns StartedBuilds
             Claims Duplicates Holds NamedTimers ErasureSpreads TrackedServices ResultKeys TenantWords Subscriptions
             Sources ScopeRules ImportLinks AwayKeys ImportAliases TransactionLines ActiveBuilds Results TypeHistories
         }

@@ -2,6 +2,7 @@
 
 use abide_model::active_build::ActiveBuildRow;
 use abide_model::command::{Body, Command, LeaderStart};
+use abide_model::level::KEY_WAITS;
 use abide_model::table::ActiveBuilds;
 use abide_model::view::View as _;
 
@@ -38,7 +39,8 @@ impl Partition {
 
     pub(super) fn leader_start(&self, term: u64) -> Command {
         let build = (!self.is_alone()).then_some(self.settings.build);
-        Command::new(Body::LeaderStart(LeaderStart { term, build }))
+        let started_build = if self.proposals.entry_version() >= KEY_WAITS { self.settings.build } else { 0 };
+        Command::new(Body::LeaderStart(LeaderStart { term, build, started_build }))
     }
 
     pub(super) fn activate(&mut self, row: ActiveBuildRow) {

@@ -32,6 +32,7 @@ const REWRITTEN_TABLES: &[u8] = &[
     table::LetterBounds::TAG,
     table::Takeovers::TAG,
     table::ActiveBuilds::TAG,
+    table::StartedBuilds::TAG,
 ];
 
 struct DividedPartition {

@@ -227,6 +227,7 @@ fn expected(part: &PartitionModel, id: InvocationId, inv: &InvocationModel) -> I
         lost_len: 0,
         is_cancelled_at_rest: false,
         is_key_waiter: inv.is_key_waiter,
+        waiting_build: inv.waiting_build,
         input_checksum: 0,
         digest: inv.terms.digest.0,
     }

@@ -19,6 +19,9 @@ impl PartitionModel {
             return self.counts.count("fenced leaders");
         }
         self.started_terms.insert(start.term, start.build);
+        if start.started_build != 0 {
+            self.started_build = start.started_build;
+        }
         let is_planned = std::mem::take(&mut self.is_leaving);
         let expires_at = self.log_time + LEASE_MS;
         let running = self.invocations.iter().filter(|(_, inv)| inv.status == ModelStatus::Running);

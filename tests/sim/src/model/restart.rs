@@ -82,6 +82,7 @@ impl PartitionModel {
             lease: None,
             awaits_code: false,
             is_key_waiter: false,
+            waiting_build: 0,
             terms,
             times: (self.log_time, 0),
             failures: 0,

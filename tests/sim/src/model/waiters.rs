@@ -1,4 +1,4 @@
-//! The chunks in which a new leader wakes the work that waits for permits or for code.
+//! The chunks in which a new leader wakes the work that waits for permits, for code, or for a condition of another build.
 
 use abide_model::id::InvocationId;
 use abide_model::table::Expiry;
@@ -42,7 +42,9 @@ impl PartitionModel {
 
     pub(super) fn wake_chunk(&mut self, chunk: WaiterChunk) {
         for id in chunk.waiting {
-            let Some(inv) = self.invocations.get(&id).filter(|inv| is_waiter(inv)) else { continue };
+            let Some(inv) = self.invocations.get(&id).filter(|inv| is_waiter(inv, self.started_build)) else {
+                continue;
+            };
             if let ModelStatus::BackingOff(due) = inv.status {
                 self.counts.count("wakes for code");
                 self.timers.remove(&Timer::retry(due, id));
@@ -62,7 +64,7 @@ impl PartitionModel {
             if read == READ_MAX || waiting.len() == WOKEN_MAX {
                 return WaiterChunk { waiting, next: Some(*id) };
             }
-            if is_waiter(inv) {
+            if is_waiter(inv, self.started_build) {
                 waiting.push(*id);
             }
         }
@@ -70,8 +72,9 @@ impl PartitionModel {
     }
 }
 
-fn is_waiter(inv: &InvocationModel) -> bool {
+fn is_waiter(inv: &InvocationModel, build: u64) -> bool {
     match inv.status {
+        ModelStatus::Suspended(_) if inv.is_key_waiter && inv.seq.is_none() && inv.waiting_build != build => true,
         ModelStatus::Suspended(_) => inv.claims.iter().any(|claim| !claim.granted),
         ModelStatus::BackingOff(_) => inv.awaits_code,
         _ => false,

@@ -87,7 +87,7 @@ fn leader_with_another_build_starts_nothing() {
     let mut world = World::new();
     let flow = world.start_flow(1, flow_on("k"));
     let activate = |build| Body::Activate(ActiveBuildRow { build, ..ActiveBuildRow::default() });
-    let lead_with = |build| Body::LeaderStart(LeaderStart { term: 2, build: Some(build) });
+    let lead_with = |build| Body::LeaderStart(LeaderStart { term: 2, build: Some(build), started_build: 0 });
     world.apply(activate(2));
     world.ignores(lead_with(1));
     world.apply(activate(1));

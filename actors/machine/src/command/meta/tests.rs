@@ -28,7 +28,7 @@ fn meta_takes_nothing_else() {
         world.ignores(body);
     }
     world.ignores(Body::FireTimers(FireTimers {}));
-    world.ignores(Body::LeaderStart(LeaderStart { term: 9, build: None }));
+    world.ignores(Body::LeaderStart(LeaderStart { term: 9, ..LeaderStart::default() }));
     assert_eq!(world.machine.leader_term(), 9);
 }
 

@@ -1,4 +1,4 @@
-use abide_model::command::{Body, FlowMessage, Priority, StateEdit, Turn, Verb};
+use abide_model::command::{Body, FlowMessage, LeaderStart, Priority, StateEdit, Turn, Verb};
 use abide_model::erasure::Removal;
 use abide_model::key_wait::{KeyRelease, StillWaiting};
 use abide_model::protocol::{End, SignalId};
@@ -161,4 +161,28 @@ fn waiter_beyond_the_limit_is_refused_and_keeps_the_key() {
     assert_eq!(world.status(id(surplus)), "running");
     let result = world.last_notification(id(surplus)).result;
     assert!(matches!(result, Some(NotificationResult::Failure(Failure { code: 429, .. }))), "{result:?}");
+}
+
+#[test]
+fn leader_asks_the_waiters_once_and_only_for_another_build() {
+    let lead = |started_build| Body::LeaderStart(LeaderStart { term: 1, build: None, started_build });
+    let mut world = World::new();
+    world.apply(lead(7));
+    for number in [1, 2] {
+        let flow = world.start_flow(number, flow_on("k"));
+        world.append(flow, release());
+    }
+    let statuses = |world: &World| [world.status(id(1)), world.status(id(2))];
+
+    world.apply(lead(7));
+    assert_eq!(statuses(&world), ["suspended", "suspended"]);
+
+    world.apply(lead(8));
+    assert_eq!(statuses(&world), ["running", "suspended"]);
+    world.append(id(1), give_back());
+    assert_eq!(statuses(&world), ["suspended", "running"]);
+    world.append(id(2), give_back());
+
+    world.apply(lead(8));
+    assert_eq!(statuses(&world), ["suspended", "suspended"]);
 }
