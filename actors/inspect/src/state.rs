@@ -7,9 +7,11 @@ use std::str::FromStr;
 
 use abide_api::Collection;
 use abide_model::command::StateVersion;
-use abide_model::id::{Millis, ObjectId, PartitionId};
+use abide_model::id::{InvocationId, Millis, ObjectId, PartitionId};
+use abide_model::key_wait::KeyRelease;
+use abide_model::protocol::Code;
 use abide_model::table::key::KeyWriter;
-use abide_model::table::{self, Fields, Objects, Table};
+use abide_model::table::{self, Fields, Journals, ObjectRow, Objects, Table};
 use abide_model::view::{RawView, ReadError, View};
 
 use crate::{BadCursor, Budget, collection, key_after, visit};
@@ -27,7 +29,20 @@ pub struct ObjectState {
     pub expires_at: Option<Millis>,
     /// Exclusive invocations that are queued or running.
     pub queued: u64,
+    /// Whether an unfinished flow has waited in `cx.until`, and so has a [`JournaledState`].
+    pub has_waiters: bool,
 }
+
+/// The fields of an object at the first wait of a flow in `cx.until`. Each replay of that flow loads them, and no
+/// migration rewrites them. Its later waits have the same form or a newer one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JournaledState {
+    pub flow: InvocationId,
+    pub fields: Fields,
+}
+
+/// A list of journaled states ends with the one that reaches this many bytes.
+const JOURNALED_BYTES_SOFT_MAX: usize = 16 << 20;
 
 /// Returns the state of `object`; empty when it has none.
 ///
@@ -41,7 +56,40 @@ pub fn object_state(view: &dyn RawView, object: &ObjectId) -> Result<ObjectState
         collections: row.collections.iter().filter_map(|row| Some((row.field.clone()?, collection(row)))).collect(),
         expires_at: Some(row.expires_at).filter(|at| *at > 0).map(Millis),
         queued: row.queued(),
+        has_waiters: !row.waiters.is_empty(),
     })
+}
+
+/// Returns the journaled states of the object with `row`, beginning with the flow that has waited longest.
+///
+/// # Errors
+/// [`ReadError`] when the view cannot be read.
+pub fn journaled_states(view: &dyn RawView, row: &ObjectRow) -> Result<Vec<JournaledState>, ReadError> {
+    let mut states = Vec::new();
+    let mut bytes = 0;
+    for flow in row.waiters.iter().filter_map(|waiter| InvocationId::from_bytes(&waiter.invocation)) {
+        // The flow may have ended since `row` was read.
+        let Some(release) = first_release(view, flow)? else { continue };
+        let fields: Fields = release.fields.into_iter().filter_map(|it| Some((it.field, it.value?))).collect();
+        bytes += fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
+        states.push(JournaledState { flow, fields });
+        if bytes >= JOURNALED_BYTES_SOFT_MAX {
+            break;
+        }
+    }
+    Ok(states)
+}
+
+fn first_release(view: &dyn RawView, flow: InvocationId) -> Result<Option<KeyRelease>, ReadError> {
+    let mut found = None;
+    view.scan::<Journals>(&(flow, 0), &(flow, u32::MAX), &mut |_, entry| {
+        if entry.code() != Code::KEY_RELEASE {
+            return ControlFlow::Continue(());
+        }
+        found = Some(entry.message().decode());
+        ControlFlow::Break(())
+    })?;
+    found.transpose().map_err(|error| ReadError(format!("the first wait of {flow}: {error}")))
 }
 
 /// A cursor in a list of keys.

@@ -123,6 +123,18 @@ pub(super) struct ExportedObject {
     pub(super) fields: Fields,
     #[prost(message, repeated, tag = "4")]
     pub(super) collections: Vec<CollectionRow>,
+    /// Only the items of [`ExportPage::objects`] have these.
+    #[prost(message, repeated, tag = "5")]
+    pub(super) journaled: Vec<ExportedJournaledState>,
+}
+
+/// See [`abide_inspect::JournaledState`].
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct ExportedJournaledState {
+    #[prost(string, tag = "1")]
+    pub(super) flow: String,
+    #[prost(btree_map = "string, bytes", tag = "2")]
+    pub(super) fields: Fields,
 }
 
 /// Consecutive entries of one collection.
@@ -292,7 +304,13 @@ impl PageBuilder<'_> {
     }
 
     fn add_object(&mut self, id: ObjectId, row: ObjectRow) -> Result<(), ReadError> {
-        let object = object(self.view, id, row)?;
+        self.invocations += row.waiters.len();
+        let mut journaled = Vec::new();
+        for state in abide_inspect::journaled_states(self.view, &row)? {
+            journaled.push(ExportedJournaledState { flow: state.flow.to_string(), fields: state.fields });
+        }
+
+        let object = ExportedObject { journaled, ..object(self.view, id, row)? };
         if !object.fields.is_empty() {
             self.bytes += object.encoded_len();
             self.page.objects.push(object);
@@ -331,7 +349,7 @@ fn id_text(id: &[u8]) -> String {
 
 fn object(view: &dyn RawView, id: ObjectId, row: ObjectRow) -> Result<ExportedObject, ReadError> {
     let fields = fields(view, &id, &row)?;
-    Ok(ExportedObject { service: id.service, key: id.key, fields, collections: row.collections })
+    Ok(ExportedObject { service: id.service, key: id.key, fields, collections: row.collections, journaled: Vec::new() })
 }
 
 fn load_object(view: &dyn RawView, id: ObjectId) -> Result<ExportedObject, ReadError> {

@@ -3,17 +3,17 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use abide_model::collection::{CollectionChange, EntryChange};
+use abide_model::collection::{CollectionChange, CollectionId, EntryChange};
 use abide_sdk::__private::entry_key_json;
 use abide_sdk::host::{
-    CollectionField, EntryFit, EntrySource, Executable, StateFit, collection_fields, compare_state, needs_other_code,
-    random_state_paths,
+    CollectionField, EntryFit, EntrySource, Executable, LossKind, StateFit, collection_fields, compare_state,
+    needs_other_code, random_state_paths,
 };
 use abide_sdk::service::{Fields, StateError};
 
 use super::FindingKind::{Hidden, Lost, Migrated, Random, Removed, Unreadable};
 use super::checker::guarded;
-use super::export::{ExportedEntries, ExportedObject};
+use super::export::{ExportedEntries, ExportedJournaledState, ExportedObject};
 use super::indexes::IndexCheck;
 use super::losses::add_state_loss;
 use super::tally::{Item, Place, Tally};
@@ -22,6 +22,7 @@ const CONVERT_FIELD: &str = "keep a type that reads the stored value, for exampl
     member; convert it with `#[object(migrate = …)]`, or edit the state";
 const CONVERT_ENTRIES: &str = "keep types that read the stored entries, for example with `#[serde(alias = \"…\")]` or \
     `#[serde(default)]`; or convert them with `Map::migrate` or `Log::migrate`, and accept this finding";
+const KEEP_FOR_FLOWS: &str = "keep its alias, its `migrate` or its place in `removed` until these flows have ended";
 const USE_READER: &str = "deploy a build that has the migrated fields, or convert them back with `migrate`; on this \
     build, calls of these objects fail with 503 and their stored work waits";
 const RANDOM_DEFAULT: &str = "the stored value lacks this member, and its default differs at each load";
@@ -49,13 +50,10 @@ pub(super) fn check_object(
         );
         return tally.add(Hidden, whole, item, "the new build has no object or workflow of this name", &remedy);
     };
-    let unreadable = |error: &StateError| {
-        if needs_other_code(error) {
-            return tally.add(Unreadable, whole, item, &error.reason, USE_READER);
-        }
-        let place = Place { service, subject: error.field.as_deref().unwrap_or_default() };
-        tally.add(Unreadable, place, item, &error.with_value(), CONVERT_FIELD);
-    };
+    for state in &object.journaled {
+        check_journaled(code, service, state, same_fields, tally);
+    }
+    let unreadable = |error: &StateError| add_unreadable(error, service, item, tally);
     let heads = collection_heads(object);
     let compare = |fields: &Fields| EntrySource::attach(Some(&heads), || compare_state(code, fields));
     match guarded(|| without_unreadable(&object.fields, compare, unreadable)) {
@@ -78,6 +76,47 @@ pub(super) fn check_object(
         Ok(None) => {}
         Err(panic) => tally.add(Unreadable, whole, item, &panic, CONVERT_FIELD),
     }
+}
+
+/// Checks the fields that each replay of a flow loads. They are only read, so only a wrong read is a finding.
+fn check_journaled(
+    code: &dyn Executable,
+    service: &str,
+    state: &ExportedJournaledState,
+    same_fields: &[String],
+    tally: &mut Tally,
+) {
+    let item = Item { unit: "flow", name: &state.flow };
+    let whole = Place { service, subject: "" };
+    // The object may have dropped these collections since.
+    let heads = EntrySource::default();
+    for id in state.fields.values().filter_map(|value| CollectionId::referred_by(value)) {
+        heads.apply(&[CollectionChange { id, ..CollectionChange::default() }]);
+    }
+
+    let compare = |fields: &Fields| EntrySource::attach(Some(&heads), || compare_state(code, fields));
+    let unreadable = |error: &StateError| add_unreadable(error, service, item, tally);
+    match guarded(|| without_unreadable(&state.fields, compare, unreadable)) {
+        Ok(Some(comparison)) => {
+            for field in &comparison.fit.hidden {
+                let message = "a flow has journaled this field in `cx.until`, and the new code does not read it";
+                tally.add(Hidden, Place { service, subject: field }, item, message, KEEP_FOR_FLOWS);
+            }
+            for loss in comparison.losses.iter().filter(|loss| loss.kind != LossKind::Unwritten) {
+                add_state_loss(loss, whole, item, same_fields, tally);
+            }
+        }
+        Ok(None) => {}
+        Err(panic) => tally.add(Unreadable, whole, item, &panic, CONVERT_FIELD),
+    }
+}
+
+fn add_unreadable(error: &StateError, service: &str, item: Item<'_>, tally: &mut Tally) {
+    if needs_other_code(error) {
+        return tally.add(Unreadable, Place { service, subject: "" }, item, &error.reason, USE_READER);
+    }
+    let place = Place { service, subject: error.field.as_deref().unwrap_or_default() };
+    tally.add(Unreadable, place, item, &error.with_value(), CONVERT_FIELD);
 }
 
 /// Returns the object's collections without their entries, so that a load can tell a reference from data.

@@ -18,8 +18,8 @@ use abide_api::{
     Binary, Cause, Invocation, InvocationDetails, Journal, PermitHolder, RecordedEntry, Recording, Why, WhyLink,
 };
 use abide_inspect::{
-    self as inspect, Cursor, EntryPage, Filter, KeyCursor, ListCursor, ObjectState, Page, ScanPlan, ScanStep, Wait,
-    Walk,
+    self as inspect, Cursor, EntryPage, Filter, JournaledState, KeyCursor, ListCursor, ObjectState, Page, ScanPlan,
+    ScanStep, Wait, Walk,
 };
 use abide_macros::boxed;
 use abide_model::command::Target;
@@ -27,8 +27,7 @@ use abide_model::hold::Hold;
 use abide_model::id::{InvocationId, ObjectId, PartitionId, PartitionKey};
 use abide_model::import;
 use abide_model::permit::PermitClaim;
-use abide_model::table::Awaiting;
-use abide_model::table::AwayKeys;
+use abide_model::table::{Awaiting, AwayKeys, Objects};
 use abide_model::view::{RawView, ReadError, View as _};
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
@@ -316,6 +315,17 @@ impl Inspection {
         };
         let state = self.reader.inspect_state(partition, |other| *other == id, read).await?;
         state.ok_or_else(|| abide_host::Refusal::Invalid(import::refusal("the key")).into())
+    }
+
+    /// Returns the earlier fields of `object` that its flows load in a replay.
+    #[boxed]
+    pub async fn journaled_states(&self, object: ObjectId) -> Result<Vec<JournaledState>, EngineError> {
+        let partition = self.router.partition_of(PartitionKey::of(&object.key));
+        let read = move |view: &dyn RawView| {
+            let row = view.get::<Objects>(&object)?.unwrap_or_default();
+            inspect::journaled_states(view, &row)
+        };
+        self.reader.inspect(partition, read).await
     }
 
     /// Returns up to `limit` entries of a map or log from the encoded key `from` on, or `None` unless `field` is a

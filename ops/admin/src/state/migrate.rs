@@ -7,13 +7,14 @@ use std::sync::Arc;
 use abide_api::{Migrated, SkippedObject};
 use abide_engine::engine::Engine;
 use abide_engine::request::EngineError;
-use abide_model::command::{OutcomeKind, StateEdit};
+use abide_inspect::ObjectState;
+use abide_model::command::{FieldChange, OutcomeKind, StateEdit};
 use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::protocol::Failure;
 use abide_sdk::StateError;
 use abide_sdk::host::Executable;
-use abide_sdk::service::Kind;
+use abide_sdk::service::{Fields, Kind};
 use axum::extract::{Path, State};
 use axum::response::Response;
 use futures_util::{StreamExt as _, stream};
@@ -36,6 +37,8 @@ enum ObjectMigration {
 enum MigrationError {
     #[error("an invocation is using it; repeat the migration after that has ended")]
     Busy,
+    #[error("the flow {0} has journaled its earlier form in `cx.until`; repeat the migration after that has ended")]
+    Journaled(InvocationId),
     #[error("the code that reads its state panicked")]
     Panicked,
     #[error("{0}")]
@@ -82,23 +85,55 @@ async fn migrate(
     code: Arc<dyn Executable>,
     object: ObjectId,
 ) -> Result<ObjectMigration, MigrationError> {
-    let is_workflow = code.descriptor().kind == Kind::Workflow;
     let state = engine.inspection().state(object.clone()).await?;
     // The object may have expired since the listing, and a migration must not create it again.
     if state.fields.is_empty() {
         return Ok(ObjectMigration::Current);
     }
-    let migration = move || abide_sdk::host::migration(code.as_ref(), &state.fields);
-    let changes = engine.validator().run_user_code(CodeSite::of_object(&object), migration).await?;
-    let changes = changes.ok_or(MigrationError::Panicked)?.map_err(MigrationError::Unreadable)?;
+    let has_waiters = state.has_waiters;
+    let migration = rewrite(&engine, &code, &object, state).await?;
+
+    // The operator deletes the old code once nothing is skipped, and a replay would then read defaults.
+    if has_waiters {
+        for state in engine.inspection().journaled_states(object.clone()).await? {
+            if !state.fields.is_empty() && !changes(&engine, &code, &object, state.fields).await?.is_empty() {
+                return Err(MigrationError::Journaled(state.flow));
+            }
+        }
+    }
+    Ok(migration)
+}
+
+/// Returns the changes that bring `fields` into the form of `code`.
+async fn changes(
+    engine: &Engine,
+    code: &Arc<dyn Executable>,
+    object: &ObjectId,
+    fields: Fields,
+) -> Result<Vec<FieldChange>, MigrationError> {
+    let code = Arc::clone(code);
+    let migration = move || abide_sdk::host::migration(code.as_ref(), &fields);
+    let changes = engine.validator().run_user_code(CodeSite::of_object(object), migration).await?;
+    changes.ok_or(MigrationError::Panicked)?.map_err(MigrationError::Unreadable)
+}
+
+async fn rewrite(
+    engine: &Engine,
+    code: &Arc<dyn Executable>,
+    object: &ObjectId,
+    state: ObjectState,
+) -> Result<ObjectMigration, MigrationError> {
+    let is_workflow = code.descriptor().kind == Kind::Workflow;
+    let changes = changes(engine, code, object, state.fields).await?;
     if changes.is_empty() {
         return Ok(ObjectMigration::Current);
     }
     // An edit would wait as long as a flow holds the key. In a workflow it would change the state under the run.
-    if state.queued > 0 || is_workflow && is_running(&engine, &object).await? {
+    if state.queued > 0 || is_workflow && is_running(engine, object).await? {
         return Err(MigrationError::Busy);
     }
-    let (_, pending) = engine.migrate(object, &StateEdit { expected: Some(state.version), replace: false, changes })?;
+    let edit = StateEdit { expected: Some(state.version), replace: false, changes };
+    let (_, pending) = engine.migrate(object.clone(), &edit)?;
     let Ok(Ok(Ok(completion))) = timeout(EDIT_WAIT, pending).await else { return Err(MigrationError::Unknown) };
     match completion.outcome.kind {
         Some(OutcomeKind::Failure(failure)) => Err(MigrationError::Refused(failure)),

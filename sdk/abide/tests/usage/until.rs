@@ -2,6 +2,7 @@
 
 mod cluster;
 mod collections;
+mod deploys;
 mod events;
 mod owners;
 

@@ -81,7 +81,7 @@ pub(super) async fn unconverted_paths(
 ) -> Result<Vec<String>, CheckError> {
     let is_unconverted = |finding: &Finding| match finding.kind {
         // `migrate` receives no entries.
-        _ if finding.unit != "object" || is_accepted(&finding.subject) => false,
+        _ if finding.unit == "entry" || is_accepted(&finding.subject) => false,
         // The calls of an object that names other code as its reader wait for that code.
         FindingKind::Unreadable => !finding.subject.is_empty(),
         FindingKind::Hidden | FindingKind::Lost => !history.knows(&finding.subject),
