@@ -28,11 +28,10 @@ use futures_util::stream;
 use tokio::sync::watch;
 
 pub(crate) use self::access::ClientRights;
-pub use self::token::TokenStatus;
 use crate::engine::{Delivery, Engine, Order, QueryCaller, Subscription};
 use crate::random;
 use crate::request::client_error::refused;
-use crate::request::{EngineError, InvokeRequest, permission};
+use crate::request::{EngineError, InvokeRequest, TokenStatus, permission};
 
 #[derive(Clone)]
 pub struct LocalTransport {

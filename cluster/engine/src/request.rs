@@ -6,6 +6,7 @@ pub(crate) mod client_error;
 mod freshness;
 mod pending;
 pub mod permission;
+mod token;
 
 use abide_host::Refusal;
 use abide_model::error::{self, ErrorCode};
@@ -18,6 +19,7 @@ pub(crate) use callers::WaitingCallers;
 pub use freshness::{Freshness, UnknownFreshness};
 pub use pending::Pending;
 pub(crate) use pending::{CallTimer, ResultReceiver};
+pub use token::TokenStatus;
 
 /// A request to invoke a handler.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -21,11 +21,11 @@ use abide_model::transaction;
 use abide_sdk::client::{OutgoingRequest, TransportError, TypedHandlers};
 use tokio::sync::watch;
 
-use super::{LocalTransport, TokenStatus};
+use super::LocalTransport;
 use crate::engine::Requester;
 use crate::request::client_error::refused;
 use crate::request::permission::NotPermitted;
-use crate::request::{EngineError, permission};
+use crate::request::{EngineError, TokenStatus, permission};
 
 /// The permissions of a client. The default is the trusted client.
 #[derive(Clone, Default)]

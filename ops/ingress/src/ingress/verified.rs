@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use abide_api::Identity;
-use abide_engine::client::{LocalTransport, TokenStatus};
+use abide_engine::client::LocalTransport;
+use abide_engine::request::TokenStatus;
 use abide_engine::request::permission::{self, NotPermitted};
 use abide_model::quota::QuotaSubject;
 use abide_sdk::Client;

@@ -15,10 +15,9 @@ use super::link::Link;
 use super::rooms::{Connection, LocalRoom};
 use super::{GRACE, MemberChanges, Presence, checked_json};
 use crate::changes::Changes;
-use crate::client::TokenStatus;
 use crate::cluster::wire::{MemberEvent, MemberState, RoomKey};
 use crate::engine::Subscription;
-use crate::request::EngineError;
+use crate::request::{EngineError, TokenStatus};
 
 /// Time that an admitted member waits for its first list.
 const LIST_TIMEOUT: Duration = GRACE;
