@@ -40,7 +40,7 @@ pub struct StateRestore {
     /// The number that ties stored results to the earlier state. Unless the key still has it, a new life begins.
     #[serde(default)]
     pub life: u64,
-    /// The presence handlers that had members then. Their `occupied` turns learn of the changes since.
+    /// The `occupied` turns that had last received `true`. They learn how their rooms have changed since.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub occupied: Vec<String>,
 }

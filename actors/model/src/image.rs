@@ -11,7 +11,8 @@ use sha2::{Digest as _, Sha256};
 use crate::collection::{CollectionHead, CollectionId, CollectionRow, EntryChange, KEY_END, index_key, row_key};
 use crate::command::{Occupy, StateVersion};
 use crate::id::ObjectId;
-use crate::table::{self, Entries, Fields, LogRestore, Objects, Occupancies, OccupancyKey, RestoredLogs};
+use crate::occupancy;
+use crate::table::{self, Entries, Fields, LogRestore, Objects, RestoredLogs};
 use crate::view::{RawView, ReadError, View as _};
 
 /// Maximum entries of an [`EntryChunk`].
@@ -29,7 +30,7 @@ pub struct StateImage {
     pub fields: Fields,
     /// The collections that a field refers to, in the order of those fields. Each log has all its restores.
     pub collections: Vec<CollectionRow>,
-    /// The presence handlers that have members, as far as the fields know.
+    /// The `occupied` turns whose latest run had the argument `true`.
     pub occupied: Vec<String>,
 }
 
@@ -46,12 +47,7 @@ impl StateImage {
         for log in collections.iter_mut().filter(|collection| collection.head.is_log) {
             log.restores = log.history(view.get::<RestoredLogs>(&log.id)?.unwrap_or_default()).restores;
         }
-        let (from, to) = OccupancyKey::bounds_of(object);
-        let mut occupied = Vec::new();
-        view.scan_bytes::<Occupancies>(&from, &to, &mut |key, _| {
-            occupied.push(key.handler);
-            ControlFlow::Continue(())
-        })?;
+        let occupied = occupancy::occupied_turns(view, object)?;
         Ok(Self { version, life: row.life, fields, collections, occupied })
     }
 

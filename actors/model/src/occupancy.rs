@@ -3,14 +3,18 @@
 //! Only the leader's memory has the members. The log records when the first has come and when the last has gone, so
 //! that the handler's `occupied` turn runs once for each of these changes.
 
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use prost::Message;
 
 use crate::command::Target;
-use crate::id::ObjectId;
+use crate::id::{InvocationId, ObjectId};
 use crate::raw::RowKey;
 use crate::table::key::KeyWriter;
-use crate::table::{Objects, Occupancies, Table as _};
+use crate::table::{Invocations, Objects, Occupancies, OccupiedTurns, Table as _};
+use crate::view::{RawView, ReadError, View as _};
 
 /// The unfinished runs of one `occupied` turn on one object. A further change cancels out with the newest run.
 pub const WAITING_TURNS_MAX: usize = 16;
@@ -73,4 +77,25 @@ pub struct OccupiedTurnsRow {
     /// Binary ids, oldest first. Each change drops those that have ended.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub turns: Vec<Bytes>,
+}
+
+/// Returns the turns of `object` whose latest finished run had the argument `true`. The rows alone would not do, because
+/// they change as soon as a run is queued.
+pub(crate) fn occupied_turns(view: &dyn RawView, object: &ObjectId) -> Result<Vec<String>, ReadError> {
+    let Some(listed) = view.get::<OccupiedTurns>(object)? else { return Ok(Vec::new()) };
+    let (from, to) = OccupancyKey::bounds_of(object);
+    let mut turns = BTreeSet::new();
+    view.scan_bytes::<Occupancies>(&from, &to, &mut |_, row| {
+        turns.insert(row.turn);
+        ControlFlow::Continue(())
+    })?;
+
+    // The arguments alternate, so each unfinished run undoes one change.
+    for id in listed.turns.iter().filter_map(|id| InvocationId::from_bytes(id)) {
+        let Some(run) = view.get::<Invocations>(&id)?.and_then(|row| row.target) else { continue };
+        if !turns.remove(&run.handler) {
+            turns.insert(run.handler);
+        }
+    }
+    Ok(turns.into_iter().filter(|turn| !turn.is_empty()).collect())
 }

@@ -74,30 +74,32 @@ pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
     Ok(())
 }
 
-/// `departures` has one command for each handler that was occupied in the restored state.
+/// `departures` has a command for each turn that had received `true` in the restored state.
 #[cold]
 fn compare_with_earlier(txn: &mut Txn<'_>, object: &ObjectId, departures: &[Occupy]) -> Result<(), ReadError> {
-    let key_of = |departure: &Occupy| {
-        let handler = departure.target.clone().unwrap_or_default().handler;
-        OccupancyKey { object: object.clone(), handler }
-    };
-    // The leader follows a room with members, so it reports that room again.
+    // The leader follows a room with members, so it reports a deleted row again.
+    let mut agreeing_turns = Vec::new();
     for key in keys_of(txn, object)? {
-        if departures.iter().all(|departure| key_of(departure) != key) {
+        let turn = txn.get::<Occupancies>(&key)?.unwrap_or_default().turn;
+        if departures.iter().any(|departure| departure.turn == turn) {
+            agreeing_turns.push(turn);
+        } else {
             txn.delete::<Occupancies>(&key);
         }
     }
 
     // It does not follow an empty room.
     for departure in departures {
-        let key = key_of(departure);
-        if txn.get::<Occupancies>(&key)?.is_some() {
+        if agreeing_turns.contains(&departure.turn) {
             continue;
         }
+        let handler = departure.target.clone().unwrap_or_default().handler;
+        let key = OccupancyKey { object: object.clone(), handler };
         txn.put::<Occupancies>(&key, &OccupancyRow { turn: departure.turn.clone() });
         if carry_out(txn, departure)? != Answer::Done {
             txn.delete::<Occupancies>(&key);
         }
+        agreeing_turns.push(departure.turn.clone());
     }
     Ok(())
 }

@@ -2,7 +2,7 @@ use abide_model::command::{Body, Invoke, Next, Occupy, StateEdit, Target, Turn, 
 use abide_model::effect::{Answer, Effect};
 use abide_model::erasure::{Erasure, ErasureCommand, ErasureId, KeySelection, Removal};
 use abide_model::id::Millis;
-use abide_model::image::{RestoreMark, RestoreStep};
+use abide_model::image::{RestoreMark, RestoreStep, StateImage};
 use abide_model::limits::NAME_BYTES_MAX;
 use abide_model::occupancy::WAITING_TURNS_MAX;
 use abide_model::protocol::{Input, caller};
@@ -301,5 +301,17 @@ fn restored_object_with_an_unchanged_room_receives_no_turn() {
         restore(&mut world, is_occupied);
         world.apply(flip(2, is_occupied));
         assert!(queued_arguments(&world).is_empty());
+    }
+}
+
+#[test]
+fn image_with_queued_runs_names_what_the_turn_has_received() {
+    for (mut world, was_occupied) in [(with_state(), false), (occupied(), true)] {
+        world.start_flow(7, flow_on("k"));
+        for unique in 2..5_u128 {
+            world.apply(flip(unique, was_occupied != unique.is_multiple_of(2)));
+            let image = StateImage::read(&world.rows, &object("k")).unwrap();
+            assert_eq!(image.occupied, Vec::from_iter(was_occupied.then_some("set_open")));
+        }
     }
 }

@@ -3,7 +3,6 @@
 //! A room's task compares both again after each change of either. It therefore needs no memory of earlier commands, and
 //! also covers a lost proposal, a key that gets its state later, and an object that is deleted and created again.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -143,14 +142,18 @@ impl Presence {
         Ok(comparison)
     }
 
-    /// Returns the commands that empty the rooms of `handlers`, for the restore of an object that knew them as occupied.
-    /// A handler without an `occupied` turn in this node's build gets none.
+    /// Returns the commands that send `false` to `turns`, for the restore of an object in which they had received `true`.
+    /// A turn that no presence handler of this node's build names gets none.
     #[must_use]
-    pub fn departures(&self, object: &ObjectId, handlers: &[String]) -> Vec<Occupy> {
+    pub fn departures(&self, object: &ObjectId, turns: &[String]) -> Vec<Occupy> {
+        let Some(code) = self.0.registry.get(&object.service) else { return Vec::new() };
         let mut commands = Vec::new();
-        for handler in BTreeSet::from_iter(handlers) {
-            let room = RoomKey { service: object.service.clone(), key: object.key.clone(), handler: handler.clone() };
-            commands.extend(self.declared_turn(&room).map(|turn| self.command(&room, false, turn)));
+        for handler in &code.descriptor().handlers {
+            let ObjectId { service, key } = object.clone();
+            let room = RoomKey { service, key, handler: handler.name.clone() };
+            if let Some(turn) = self.declared_turn(&room).filter(|turn| turns.contains(turn)) {
+                commands.push(self.command(&room, false, turn));
+            }
         }
         commands
     }
