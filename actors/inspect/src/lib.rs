@@ -66,7 +66,7 @@ pub use queues::{HeldKey, held_keys};
 pub use recent::RecentCall;
 pub use sorted::{Candidate, Selection, Selector, SortCursor, SortedPage, SortedQuery, SummaryIndex};
 pub use spent::spent;
-pub use state::{JournaledState, KeyCursor, ObjectState, journaled_states, keys, object_state};
+pub use state::{JournaledStates, KeyCursor, ObjectState, journaled_states, keys, object_state};
 pub use stranded::{StoredObjects, live_schedules, unknown_objects};
 pub use tally::{Affected, Cause, Tally};
 pub use transaction::{

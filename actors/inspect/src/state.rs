@@ -29,19 +29,21 @@ pub struct ObjectState {
     pub expires_at: Option<Millis>,
     /// Exclusive invocations that are queued or running.
     pub queued: u64,
-    /// Whether an unfinished flow has waited in `cx.until`, and so has a [`JournaledState`].
+    /// Whether an unfinished flow has waited in `cx.until`, and so has [`JournaledStates`].
     pub has_waiters: bool,
 }
 
-/// The fields of an object at the first wait of a flow in `cx.until`. Each replay of that flow loads them, and no
-/// migration rewrites them. Its later waits have the same form or a newer one.
+/// The fields of an object at the waits of one flow in `cx.until`. Each replay of that flow loads them, and no migration
+/// rewrites them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JournaledState {
+pub struct JournaledStates {
     pub flow: InvocationId,
-    pub fields: Fields,
+    /// Oldest first. None is empty or equals its predecessor.
+    pub states: Vec<Fields>,
 }
 
-/// A list of journaled states ends with the one that reaches this many bytes.
+/// The journaled states of one object end with the one that reaches this many bytes. The omitted ones are the newest, so
+/// they are the least likely to have an earlier form.
 const JOURNALED_BYTES_SOFT_MAX: usize = 16 << 20;
 
 /// Returns the state of `object`; empty when it has none.
@@ -64,32 +66,41 @@ pub fn object_state(view: &dyn RawView, object: &ObjectId) -> Result<ObjectState
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
-pub fn journaled_states(view: &dyn RawView, row: &ObjectRow) -> Result<Vec<JournaledState>, ReadError> {
-    let mut states = Vec::new();
+pub fn journaled_states(view: &dyn RawView, row: &ObjectRow) -> Result<Vec<JournaledStates>, ReadError> {
+    let mut all = Vec::new();
     let mut bytes = 0;
     for flow in row.waiters.iter().filter_map(|waiter| InvocationId::from_bytes(&waiter.invocation)) {
-        // The flow may have ended since `row` was read.
-        let Some(release) = first_release(view, flow)? else { continue };
-        let fields: Fields = release.fields.into_iter().filter_map(|it| Some((it.field, it.value?))).collect();
-        bytes += fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
-        states.push(JournaledState { flow, fields });
-        if bytes >= JOURNALED_BYTES_SOFT_MAX {
-            break;
+        let mut fields = Fields::new();
+        let mut states = Vec::new();
+        for release in releases(view, flow)? {
+            if bytes >= JOURNALED_BYTES_SOFT_MAX {
+                break;
+            }
+            release.apply_to(&mut fields);
+            if !fields.is_empty() && states.last() != Some(&fields) {
+                bytes += fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
+                states.push(fields.clone());
+            }
+        }
+        if !states.is_empty() {
+            all.push(JournaledStates { flow, states });
         }
     }
-    Ok(states)
+    Ok(all)
 }
 
-fn first_release(view: &dyn RawView, flow: InvocationId) -> Result<Option<KeyRelease>, ReadError> {
-    let mut found = None;
+fn releases(view: &dyn RawView, flow: InvocationId) -> Result<Vec<KeyRelease>, ReadError> {
+    let mut found = Vec::new();
+    let mut bytes = 0;
     view.scan::<Journals>(&(flow, 0), &(flow, u32::MAX), &mut |_, entry| {
-        if entry.code() != Code::KEY_RELEASE {
-            return ControlFlow::Continue(());
+        if entry.code() == Code::KEY_RELEASE {
+            bytes += entry.payload.len();
+            found.push(entry.message().decode());
         }
-        found = Some(entry.message().decode());
-        ControlFlow::Break(())
+        if bytes < JOURNALED_BYTES_SOFT_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    found.transpose().map_err(|error| ReadError(format!("the first wait of {flow}: {error}")))
+    let releases: Result<_, _> = found.into_iter().collect();
+    releases.map_err(|error| ReadError(format!("a wait of {flow}: {error}")))
 }
 
 /// A cursor in a list of keys.

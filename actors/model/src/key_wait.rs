@@ -4,6 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::command::{FieldChange, StateVersion};
+use crate::table::Fields;
 
 /// Names one wait within its partition. An attempt ends when it frees its key, so it has at most one wait.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -45,6 +46,18 @@ pub struct KeyRelease {
     /// object over itself, or has already received its refusal, so this wait does not check the caller.
     #[prost(bool, tag = "4")]
     pub excludes_caller: bool,
+}
+
+impl KeyRelease {
+    /// Turns the fields of the journal's previous release into those of this one.
+    pub fn apply_to(self, fields: &mut Fields) {
+        for FieldChange { field, value } in self.fields {
+            match value {
+                Some(value) => fields.insert(field, value),
+                None => fields.remove(&field),
+            };
+        }
+    }
 }
 
 /// The payload of [`crate::protocol::Code::STILL_WAITING`].

@@ -5,7 +5,8 @@
 //!   in the queue.
 //! - Invocations that wait for code, since [`history::CODE_WAKES`].
 //! - Flows that have freed their key under another build. A mended condition may hold although the object never changes
-//!   again. A failover within one build leaves these flows alone.
+//!   again. A failover within one build leaves these flows alone, unless the partition's first leader began before it
+//!   knew the feature level, and so named no build.
 //!
 //! A new leader wakes up to 128 of them in each 100 ms. Free permits go to those that wake first.
 

@@ -79,6 +79,9 @@ impl<'a> Checker<'a> {
                 }
             }
         }
+        for waits in page.waits.iter().filter(|waits| is_native(&waits.service)) {
+            state::check_waits(owner(&waits.service).as_deref(), waits, &same_fields(&waits.service), tally);
+        }
         for batch in page.entries.iter().filter(|batch| is_native(&batch.object.service)) {
             let service = batch.object.service.as_str();
             state::check_entries(owner(service).as_deref(), batch, &same_fields(service), tally);

@@ -4,6 +4,7 @@
 
 use std::ops::ControlFlow;
 
+use abide_inspect::JournaledStates;
 use abide_model::collection::{CollectionId, CollectionRow, EntryChange};
 use abide_model::command::{Form, Invoke, OutboxBody, Target};
 use abide_model::id::{InvocationId, ObjectId};
@@ -62,6 +63,8 @@ pub struct ExportPage {
     pub(super) work: Vec<ExportedWork>,
     #[prost(message, repeated, tag = "4")]
     pub(super) indexes: Vec<IndexDefinition>,
+    #[prost(message, repeated, tag = "5")]
+    pub(super) waits: Vec<ExportedWaits>,
     /// The cursor of the next page.
     #[prost(bytes = "bytes", tag = "14")]
     next: Bytes,
@@ -123,17 +126,22 @@ pub(super) struct ExportedObject {
     pub(super) fields: Fields,
     #[prost(message, repeated, tag = "4")]
     pub(super) collections: Vec<CollectionRow>,
-    /// Only the items of [`ExportPage::objects`] have these.
-    #[prost(message, repeated, tag = "5")]
-    pub(super) journaled: Vec<ExportedJournaledState>,
 }
 
-/// See [`abide_inspect::JournaledState`].
+/// See [`abide_inspect::JournaledStates`]. The flow's object may have been deleted since.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct ExportedJournaledState {
+pub(super) struct ExportedWaits {
     #[prost(string, tag = "1")]
+    pub(super) service: String,
+    #[prost(string, tag = "2")]
     pub(super) flow: String,
-    #[prost(btree_map = "string, bytes", tag = "2")]
+    #[prost(message, repeated, tag = "3")]
+    pub(super) states: Vec<ExportedFields>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct ExportedFields {
+    #[prost(btree_map = "string, bytes", tag = "1")]
     pub(super) fields: Fields,
 }
 
@@ -305,12 +313,14 @@ impl PageBuilder<'_> {
 
     fn add_object(&mut self, id: ObjectId, row: ObjectRow) -> Result<(), ReadError> {
         self.invocations += row.waiters.len();
-        let mut journaled = Vec::new();
-        for state in abide_inspect::journaled_states(self.view, &row)? {
-            journaled.push(ExportedJournaledState { flow: state.flow.to_string(), fields: state.fields });
+        for JournaledStates { flow, states } in abide_inspect::journaled_states(self.view, &row)? {
+            let states = states.into_iter().map(|fields| ExportedFields { fields }).collect();
+            let waits = ExportedWaits { service: id.service.clone(), flow: flow.to_string(), states };
+            self.bytes += waits.encoded_len();
+            self.page.waits.push(waits);
         }
 
-        let object = ExportedObject { journaled, ..object(self.view, id, row)? };
+        let object = object(self.view, id, row)?;
         if !object.fields.is_empty() {
             self.bytes += object.encoded_len();
             self.page.objects.push(object);
@@ -349,7 +359,7 @@ fn id_text(id: &[u8]) -> String {
 
 fn object(view: &dyn RawView, id: ObjectId, row: ObjectRow) -> Result<ExportedObject, ReadError> {
     let fields = fields(view, &id, &row)?;
-    Ok(ExportedObject { service: id.service, key: id.key, fields, collections: row.collections, journaled: Vec::new() })
+    Ok(ExportedObject { service: id.service, key: id.key, fields, collections: row.collections })
 }
 
 fn load_object(view: &dyn RawView, id: ObjectId) -> Result<ExportedObject, ReadError> {

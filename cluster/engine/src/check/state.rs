@@ -13,7 +13,7 @@ use abide_sdk::service::{Fields, StateError};
 
 use super::FindingKind::{Hidden, Lost, Migrated, Random, Removed, Unreadable};
 use super::checker::guarded;
-use super::export::{ExportedEntries, ExportedJournaledState, ExportedObject};
+use super::export::{ExportedEntries, ExportedObject, ExportedWaits};
 use super::indexes::IndexCheck;
 use super::losses::add_state_loss;
 use super::tally::{Item, Place, Tally};
@@ -22,7 +22,8 @@ const CONVERT_FIELD: &str = "keep a type that reads the stored value, for exampl
     member; convert it with `#[object(migrate = …)]`, or edit the state";
 const CONVERT_ENTRIES: &str = "keep types that read the stored entries, for example with `#[serde(alias = \"…\")]` or \
     `#[serde(default)]`; or convert them with `Map::migrate` or `Log::migrate`, and accept this finding";
-const KEEP_FOR_FLOWS: &str = "keep its alias, its `migrate` or its place in `removed` until these flows have ended";
+const KEEP_FOR_FLOWS: &str = "if it was renamed or converted, keep its alias or `migrate` until these flows have ended; if \
+    they do not use it, accept this finding";
 const USE_READER: &str = "deploy a build that has the migrated fields, or convert them back with `migrate`; on this \
     build, calls of these objects fail with 503 and their stored work waits";
 const RANDOM_DEFAULT: &str = "the stored value lacks this member, and its default differs at each load";
@@ -50,9 +51,6 @@ pub(super) fn check_object(
         );
         return tally.add(Hidden, whole, item, "the new build has no object or workflow of this name", &remedy);
     };
-    for state in &object.journaled {
-        check_journaled(code, service, state, same_fields, tally);
-    }
     let unreadable = |error: &StateError| add_unreadable(error, service, item, tally);
     let heads = collection_heads(object);
     let compare = |fields: &Fields| EntrySource::attach(Some(&heads), || compare_state(code, fields));
@@ -78,25 +76,40 @@ pub(super) fn check_object(
     }
 }
 
-/// Checks the fields that each replay of a flow loads. They are only read, so only a wrong read is a finding.
-fn check_journaled(
-    code: &dyn Executable,
-    service: &str,
-    state: &ExportedJournaledState,
+/// Checks the fields that each replay of a flow loads. The rehearsal of that flow reports a missing `code`.
+pub(super) fn check_waits(
+    code: Option<&dyn Executable>,
+    waits: &ExportedWaits,
     same_fields: &[String],
     tally: &mut Tally,
 ) {
-    let item = Item { unit: "flow", name: &state.flow };
+    let Some(code) = code.filter(|code| code.descriptor().kind.is_keyed()) else { return };
+    let item = Item { unit: "flow", name: &waits.flow };
+    let mut of_all_states = Tally::default();
+    for state in &waits.states {
+        check_journaled(code, &state.fields, item, same_fields, &mut of_all_states);
+    }
+
+    // The flow counts once.
+    for found in of_all_states.into_findings() {
+        let place = Place { service: &found.service, subject: &found.subject };
+        tally.add(found.kind, place, item, &found.message, &found.remedy);
+    }
+}
+
+/// A replay only reads these fields, so only a wrong read is a finding.
+fn check_journaled(code: &dyn Executable, fields: &Fields, item: Item<'_>, same_fields: &[String], tally: &mut Tally) {
+    let service = code.descriptor().name.as_str();
     let whole = Place { service, subject: "" };
     // The object may have dropped these collections since.
     let heads = EntrySource::default();
-    for id in state.fields.values().filter_map(|value| CollectionId::referred_by(value)) {
+    for id in fields.values().filter_map(|value| CollectionId::referred_by(value)) {
         heads.apply(&[CollectionChange { id, ..CollectionChange::default() }]);
     }
 
     let compare = |fields: &Fields| EntrySource::attach(Some(&heads), || compare_state(code, fields));
     let unreadable = |error: &StateError| add_unreadable(error, service, item, tally);
-    match guarded(|| without_unreadable(&state.fields, compare, unreadable)) {
+    match guarded(|| without_unreadable(fields, compare, unreadable)) {
         Ok(Some(comparison)) => {
             for field in &comparison.fit.hidden {
                 let message = "a flow has journaled this field in `cx.until`, and the new code does not read it";

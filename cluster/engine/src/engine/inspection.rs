@@ -18,7 +18,7 @@ use abide_api::{
     Binary, Cause, Invocation, InvocationDetails, Journal, PermitHolder, RecordedEntry, Recording, Why, WhyLink,
 };
 use abide_inspect::{
-    self as inspect, Cursor, EntryPage, Filter, JournaledState, KeyCursor, ListCursor, ObjectState, Page, ScanPlan,
+    self as inspect, Cursor, EntryPage, Filter, JournaledStates, KeyCursor, ListCursor, ObjectState, Page, ScanPlan,
     ScanStep, Wait, Walk,
 };
 use abide_macros::boxed;
@@ -319,7 +319,7 @@ impl Inspection {
 
     /// Returns the earlier fields of `object` that its flows load in a replay.
     #[boxed]
-    pub async fn journaled_states(&self, object: ObjectId) -> Result<Vec<JournaledState>, EngineError> {
+    pub async fn journaled_states(&self, object: ObjectId) -> Result<Vec<JournaledStates>, EngineError> {
         let partition = self.router.partition_of(PartitionKey::of(&object.key));
         let read = move |view: &dyn RawView| {
             let row = view.get::<Objects>(&object)?.unwrap_or_default();

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use abide_api::{Migrated, SkippedObject};
 use abide_engine::engine::Engine;
 use abide_engine::request::EngineError;
-use abide_inspect::ObjectState;
-use abide_model::command::{FieldChange, OutcomeKind, StateEdit};
+use abide_inspect::{JournaledStates, ObjectState};
+use abide_model::command::{OutcomeKind, StateEdit};
 use abide_model::hold::CodeSite;
 use abide_model::id::{InvocationId, ObjectId};
 use abide_model::protocol::Failure;
 use abide_sdk::StateError;
-use abide_sdk::host::Executable;
+use abide_sdk::host::{Executable, LossKind, StateComparison, compare_state};
 use abide_sdk::service::{Fields, Kind};
 use axum::extract::{Path, State};
 use axum::response::Response;
@@ -95,26 +95,36 @@ async fn migrate(
 
     // The operator deletes the old code once nothing is skipped, and a replay would then read defaults.
     if has_waiters {
-        for state in engine.inspection().journaled_states(object.clone()).await? {
-            if !state.fields.is_empty() && !changes(&engine, &code, &object, state.fields).await?.is_empty() {
-                return Err(MigrationError::Journaled(state.flow));
+        for JournaledStates { flow, states } in engine.inspection().journaled_states(object.clone()).await? {
+            let code = Arc::clone(&code);
+            let convert = move || is_any_converted(code.as_ref(), &states);
+            if run_user_code(&engine, &object, convert).await? {
+                return Err(MigrationError::Journaled(flow));
             }
         }
     }
     Ok(migration)
 }
 
-/// Returns the changes that bring `fields` into the form of `code`.
-async fn changes(
+/// Returns whether `code` reads one of `states` through `migrate`, `removed` or an alias. A new default needs none of them.
+fn is_any_converted(code: &dyn Executable, states: &[Fields]) -> Result<bool, StateError> {
+    for fields in states {
+        let StateComparison { fit, losses, .. } = compare_state(code, fields)?;
+        let is_member_converted = losses.iter().any(|loss| matches!(loss.kind, LossKind::Renamed | LossKind::Changed));
+        if is_member_converted || !(fit.migrated.is_empty() && fit.removed.is_empty() && fit.renamed.is_empty()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+async fn run_user_code<T: Send + 'static>(
     engine: &Engine,
-    code: &Arc<dyn Executable>,
     object: &ObjectId,
-    fields: Fields,
-) -> Result<Vec<FieldChange>, MigrationError> {
-    let code = Arc::clone(code);
-    let migration = move || abide_sdk::host::migration(code.as_ref(), &fields);
-    let changes = engine.validator().run_user_code(CodeSite::of_object(object), migration).await?;
-    changes.ok_or(MigrationError::Panicked)?.map_err(MigrationError::Unreadable)
+    read: impl FnOnce() -> Result<T, StateError> + Send + 'static,
+) -> Result<T, MigrationError> {
+    let result = engine.validator().run_user_code(CodeSite::of_object(object), read).await?;
+    result.ok_or(MigrationError::Panicked)?.map_err(MigrationError::Unreadable)
 }
 
 async fn rewrite(
@@ -124,7 +134,9 @@ async fn rewrite(
     state: ObjectState,
 ) -> Result<ObjectMigration, MigrationError> {
     let is_workflow = code.descriptor().kind == Kind::Workflow;
-    let changes = changes(engine, code, object, state.fields).await?;
+    let code = Arc::clone(code);
+    let migration = move || abide_sdk::host::migration(code.as_ref(), &state.fields);
+    let changes = run_user_code(engine, object, migration).await?;
     if changes.is_empty() {
         return Ok(ObjectMigration::Current);
     }

@@ -143,6 +143,7 @@ fn check_page(code: &dyn Executable, page: &ExportPage) -> Vec<Finding> {
     let mut tally = Tally::default();
     let check = || {
         page.objects.iter().for_each(|object| state::check_object(Some(code), object, None, &[], &mut tally));
+        page.waits.iter().for_each(|waits| state::check_waits(Some(code), waits, &[], &mut tally));
         page.entries.iter().for_each(|batch| state::check_entries(Some(code), batch, &[], &mut tally));
     };
     abide_host::hiding_panics(|| hiding_values(check));

@@ -1,6 +1,7 @@
 //! Waits while the code changes.
 
 use abide::prelude::*;
+use abide::testing::World;
 use abide::testing::cluster::ClusterPlan;
 use abide::{Registry, Server};
 use serde_json::json;
@@ -29,8 +30,13 @@ macro_rules! release {
                     self.stage = stage;
                 }
 
-                /// Returns the price from before its wait.
+                pub(super) fn discard(&mut self, cx: &mut Turn) {
+                    cx.delete();
+                }
+
+                /// Returns the price from between its waits.
                 pub(super) async fn agree(&mut self, cx: &mut Flow) -> Result<u64, Terminal> {
+                    cx.until(self, |quote| quote.$price > 0).await?;
                     let agreed = self.$price;
                     cx.until(self, |quote| matches!(quote.stage, $stages)).await?;
                     Ok(agreed)
@@ -86,8 +92,8 @@ async fn conversion_stays_needed_until_the_flow_with_the_old_form_ends() {
         let dir = tempfile::tempdir().unwrap();
         let node = start(dir.path(), Server::builder().bind::<first::Quote>()).await;
         let quote = node.client().object::<first::Quote>("a");
-        quote.set((25, 0)).await.unwrap();
         let flow = quote.agree().send().await.unwrap();
+        quote.set((25, 0)).await.unwrap();
         quote.set((30, 0)).await.unwrap();
         node.stop().await;
 
@@ -122,4 +128,18 @@ async fn conversion_stays_needed_until_the_flow_with_the_old_form_ends() {
         assert_eq!(node.client().invocation(later.id).attach::<u64>().await.unwrap(), 40);
         node.stop().await;
     }
+}
+
+#[abide::test(bind(first::Quote))]
+async fn check_with_a_deleted_object_reports_the_form_of_its_waiter(world: World) {
+    let quote = world.client().object::<first::Quote>("a");
+    quote.set((25, 0)).await.unwrap();
+    let flow = quote.agree().send().await.unwrap();
+    quote.discard().await.unwrap();
+
+    let report = world.check(World::builder().bind::<cleaned::Quote>()).await;
+    let hidden = report.findings.iter().find(|finding| finding.id == "hidden:Quote.price");
+    assert_eq!(hidden.map(|finding| finding.examples.clone()), Some(vec![flow.id.to_string()]), "{report}");
+    let report = world.check(World::builder().bind::<aliased::Quote>()).await;
+    assert!(report.findings.is_empty(), "{report}");
 }

@@ -165,12 +165,7 @@ impl Replay {
         let Some(recorded) = place.and_then(|place| self.journal.peek(place)).transpose()? else {
             return Ok(std::mem::take(&mut waits.applied));
         };
-        for FieldChange { field, value } in decode_release(&recorded)?.fields {
-            match value {
-                Some(value) => waits.released.insert(field, value),
-                None => waits.released.remove(&field),
-            };
-        }
+        decode_release(&recorded)?.apply_to(&mut waits.released);
         Ok(waits.released.clone())
     }
 
