@@ -56,6 +56,12 @@ fn work_through_ready_nodes_ends_while_a_fault_lasts() {
 }
 
 #[test]
+fn failed_step_beside_an_unpolled_one_ends_its_draining_attempt() {
+    let report = sim::run_with_rooms(23077);
+    assert!(report.violation.is_none(), "{report:?}");
+}
+
+#[test]
 fn rooms_under_faults_report_their_members() {
     assert_reached(sim::run_with_rooms, ROOM_SEEDS, "occupied rooms, emptied rooms, crashes");
 }

@@ -153,6 +153,8 @@ impl Replay {
 
     pub(crate) fn step_stopped(&mut self, completion: u32) {
         self.steps.remove_running(completion);
+        // The number of running steps would not show a step that has both started and stopped since the probe.
+        self.failures.expire_probe();
         self.forget_postponement(completion);
     }
 
