@@ -313,6 +313,16 @@ pub fn link(exe: &str, name: &str) -> String {
     link
 }
 
+/// Copies the program `exe` into `folder`, and returns the path of the copy. Nodes take it for another build.
+#[must_use]
+pub fn copy_with_new_fingerprint(exe: &str, folder: &Path) -> String {
+    let copy = folder.join(Path::new(exe).file_name().unwrap()).display().to_string();
+    // Another process writes the copy. A fork of this one could inherit the open file, which would then refuse to execute.
+    let script = r#"cp "$0" "$1" && echo next >> "$1""#;
+    assert!(Command::new("sh").args(["-c", script, exe, &copy]).status().unwrap().success());
+    copy
+}
+
 fn wait(child: &mut Child) -> ExitStatus {
     let begun = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! Races of two turns for an order that waits in `cx.until` get one true answer each, through kills and a rolling restart.
+//! Races of two turns for an order that waits in `cx.until` get one true answer each, through kills and a rolling deploy.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use e2e::cluster::Plan;
 use e2e::http::{call_once, outcome_once};
+use e2e::program::copy_with_new_fingerprint;
 use e2e::{Http, report, told, wait};
 
 use crate::app;
@@ -105,6 +106,8 @@ async fn assert_purses(nodes: &[Http], accepted: &[usize]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn races_of_accept_and_withdraw_through_faults_get_one_true_answer() {
     let races = told("E2E_RACES").unwrap_or(RACES);
+    let folder = tempfile::tempdir().unwrap();
+    let next_build = copy_with_new_fingerprint(app("deliveries"), folder.path());
     let mut cluster = Plan::new(app("deliveries")).env("ABIDE_PARTITIONS", "4").start(NODES).await;
     let nodes = cluster.doors();
     for order in 0..PARKED_ORDERS {
@@ -122,6 +125,7 @@ async fn races_of_accept_and_withdraw_through_faults_get_one_true_answer() {
             cluster.kill(node);
         } else {
             cluster.stop(node);
+            cluster.set_exe(node, &next_build);
         }
         cluster.restart(node);
         cluster.wait_healthy().await;

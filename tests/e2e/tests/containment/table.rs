@@ -1,9 +1,8 @@
 //! Crosses bugs with places and deliveries. `ops/develop/end-to-end.md` describes the checks and the variables.
 
-use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
+use e2e::program::copy_with_new_fingerprint;
 use e2e::{report, told, wait};
 use futures_util::{StreamExt as _, stream};
 
@@ -42,7 +41,7 @@ fn select(patterns: &str) -> Vec<Cell> {
 
 async fn run(cells: Vec<Cell>, patience: Duration) {
     let folder = tempfile::tempdir().unwrap();
-    let release = copy_with_new_fingerprint(folder.path());
+    let release = copy_with_new_fingerprint(&faulty(), folder.path());
     let groups = group(&cells);
     report(&format!("{} cells on {} clusters", cells.len(), groups.len()));
     let trials = stream::iter(groups).map(|cells| tokio::spawn(trial::run(cells, release.clone(), patience)));
@@ -62,12 +61,4 @@ fn group(cells: &[Cell]) -> Vec<Vec<Cell>> {
         }
     }
     groups
-}
-
-/// Another process writes the copy. A fork of this one could inherit the open file, which would then refuse to execute.
-fn copy_with_new_fingerprint(folder: &Path) -> String {
-    let copy = folder.join("faulty").display().to_string();
-    let script = r#"cp "$0" "$1" && echo fixed >> "$1""#;
-    assert!(Command::new("sh").args(["-c", script, &faulty(), &copy]).status().unwrap().success());
-    copy
 }
