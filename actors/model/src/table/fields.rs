@@ -55,11 +55,13 @@ impl FieldsHere {
     }
 
     fn place(&self, bytes_max: usize) -> Option<FieldsPlace> {
-        let has_few_fields = self.fields.len() <= LARGER_STATE_FIELDS_MAX;
-        let limit = if has_few_fields { bytes_max } else { bytes_max.min(SMALL_STATE_BYTES_MAX) };
-        let fits = self.encoded_len() <= limit;
+        let fits = fits_here(self.fields.len(), self.encoded_len(), bytes_max);
         fits.then(|| FieldsPlace::Here(self.encode_to_vec().into()))
     }
+}
+
+fn fits_here(fields: usize, bytes: usize, bytes_max: usize) -> bool {
+    bytes <= if fields <= LARGER_STATE_FIELDS_MAX { bytes_max } else { bytes_max.min(SMALL_STATE_BYTES_MAX) }
 }
 
 impl FieldsPlace {
@@ -87,7 +89,7 @@ impl ObjectRow {
         Ok(FieldsHere::of(self)?.map(|here| here.fields.into_iter().map(|field| (field.name, field.value)).collect()))
     }
 
-    /// Returns the inline fields with new values, without building a map. Returns `None` unless all changed fields are
+    /// Returns the inline fields with new values, and copies the others as bytes. Returns `None` unless all changed fields are
     /// inline before and after. `bytes_max` is that of [`FieldsPlace::here_within`].
     ///
     /// # Errors
@@ -97,16 +99,31 @@ impl ObjectRow {
         changes: &[FieldChange],
         bytes_max: usize,
     ) -> Result<Option<FieldsPlace>, ReadError> {
-        let Some(mut here) = FieldsHere::of(self)? else { return Ok(None) };
-        for change in changes {
-            let (Ok(index), Some(value)) =
-                (here.fields.binary_search_by(|field| field.name.cmp(&change.field)), &change.value)
-            else {
-                return Ok(None);
-            };
-            here.fields[index].value = value.clone();
+        let Some(FieldsPlace::Here(inline)) = &self.fields else { return Ok(None) };
+        let mut written = Vec::with_capacity(inline.len());
+        let mut rest = &inline[..];
+        let mut fields = 0;
+        let mut applied = 0;
+        while !rest.is_empty() {
+            let start = rest;
+            let (name, _) = take_field(&mut rest)?;
+            fields += 1;
+            let mut latest = None;
+            for change in changes.iter().filter(|change| change.field.as_bytes() == name) {
+                let Some(value) = &change.value else { return Ok(None) };
+                latest = Some(FieldHere { name: change.field.clone(), value: value.clone() });
+                applied += 1;
+            }
+            match latest {
+                Some(field) => {
+                    written.push(member_key(1));
+                    field.encode_length_delimited(&mut written).expect("a vector grows");
+                }
+                None => written.extend_from_slice(&start[..start.len() - rest.len()]),
+            }
         }
-        Ok(here.place(bytes_max))
+        let is_inline = applied == changes.len() && fits_here(fields, written.len(), bytes_max);
+        Ok(is_inline.then(|| FieldsPlace::Here(written.into())))
     }
 
     #[must_use]
@@ -126,22 +143,34 @@ impl ObjectRow {
 /// # Errors
 /// [`ReadError`] when the bytes do not decode.
 pub fn inline_field(inline: &Bytes, name: &str) -> Result<Option<Bytes>, ReadError> {
-    let malformed = || ReadError("the state of an object does not decode".to_owned());
     let mut fields = &inline[..];
     while !fields.is_empty() {
-        let left = fields.len();
-        let mut field = take_member(&mut fields, 1).filter(|_| fields.len() < left).ok_or_else(malformed)?;
-        if take_member(&mut field, 1).ok_or_else(malformed)? == name.as_bytes() {
-            return Ok(Some(inline.slice_ref(take_member(&mut field, 2).ok_or_else(malformed)?)));
+        let (found, value) = take_field(&mut fields)?;
+        if found == name.as_bytes() {
+            return Ok(Some(inline.slice_ref(value)));
         }
     }
     Ok(None)
 }
 
+/// Takes the name and the value of the first field from encoded [`FieldsHere`].
+fn take_field<'a>(fields: &mut &'a [u8]) -> Result<(&'a [u8], &'a [u8]), ReadError> {
+    let malformed = || ReadError("the state of an object does not decode".to_owned());
+    let left = fields.len();
+    let mut field = take_member(fields, 1).filter(|_| fields.len() < left).ok_or_else(malformed)?;
+    let name = take_member(&mut field, 1).ok_or_else(malformed)?;
+    Ok((name, take_member(&mut field, 2).ok_or_else(malformed)?))
+}
+
+/// Returns the byte that precedes a length-delimited member.
+const fn member_key(tag: u8) -> u8 {
+    const LENGTH_DELIMITED: u8 = 2;
+    (tag << 3) | LENGTH_DELIMITED
+}
+
 /// Takes a length-delimited member from the start of a message. Protobuf omits empty members.
 fn take_member<'a>(message: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
-    const LENGTH_DELIMITED: u8 = 2;
-    let Some(rest) = message.strip_prefix(&[(tag << 3) | LENGTH_DELIMITED]) else { return Some(&[]) };
+    let Some(rest) = message.strip_prefix(&[member_key(tag)]) else { return Some(&[]) };
     *message = rest;
     let len = prost::decode_length_delimiter(&mut *message).ok()?;
     message.split_off(..len)
@@ -192,7 +221,36 @@ pub fn fields<V: RawView + ?Sized>(view: &V, object: &ObjectId, row: &ObjectRow)
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::{btree_map, vec};
+    use proptest::prelude::*;
+
     use super::*;
+
+    /// Lengths from 128 on take a second byte.
+    fn value() -> impl Strategy<Value = Bytes> {
+        prop_oneof![0..3_usize, 120..140_usize].prop_map(|length| vec![b'7'; length].into())
+    }
+
+    proptest! {
+        /// Replicas of earlier releases decode and encode all fields, and must store the same bytes.
+        #[test]
+        fn any_overwrite_gives_the_bytes_of_a_full_write(
+            mut fields in btree_map("[a-f]{0,2}", value(), 1..40),
+            changes in vec(("[a-f]{0,2}", prop::option::weighted(0.9, value())), 0..4),
+            bytes_max in 0..FIELDS_HERE_BYTES_MAX,
+        ) {
+            let encoded = fields.iter().map(|(name, value)| FieldHere { name: name.clone(), value: value.clone() });
+            let inline = FieldsHere { fields: encoded.collect() }.encode_to_vec();
+            let row = ObjectRow { fields: Some(FieldsPlace::Here(inline.into())), ..ObjectRow::default() };
+
+            let only_overwrites = changes.iter().all(|(name, value)| fields.contains_key(name) && value.is_some());
+            fields.extend(changes.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))));
+            let expected = FieldsPlace::here_within(&fields, bytes_max).filter(|_| only_overwrites);
+
+            let changes: Vec<_> = changes.into_iter().map(|(field, value)| FieldChange { field, value }).collect();
+            prop_assert_eq!(row.overwritten_here(&changes, bytes_max).unwrap(), expected);
+        }
+    }
 
     #[test]
     fn overwritten_field_gives_the_bytes_of_a_full_write() {
