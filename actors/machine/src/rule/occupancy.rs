@@ -11,7 +11,7 @@
 //! | [`WAITING_TURNS_MAX`] runs wait for the key | the row changes, and the newest run is withdrawn |
 //! | otherwise | the row changes, and the turn enters the mailbox |
 //! | the object is deleted, cleared, erased or expires | its rows and its waiting turns end |
-//! | an operator restores the object | its turns receive the difference between the earlier rows and the present ones |
+//! | an operator restores the object | its waiting turns end, and new ones receive the difference to the restored state |
 
 use abide_model::command::{Access, Form, Invoke, Occupy, Target};
 use abide_model::effect::Answer;
@@ -77,6 +77,10 @@ pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
 /// `departures` has a command for each turn that had received `true` in the restored state.
 #[cold]
 fn compare_with_earlier(txn: &mut Txn<'_>, object: &ObjectId, departures: &[Occupy]) -> Result<(), ReadError> {
+    // The restore has overtaken these runs, and their arguments continue the replaced state.
+    let listed = txn.get::<OccupiedTurns>(object)?.unwrap_or_default();
+    withdraw_all(txn, &listed)?;
+
     // The leader follows a room with members, so it reports a deleted row again.
     let mut agreeing_turns = Vec::new();
     for key in keys_of(txn, object)? {
@@ -223,13 +227,18 @@ pub(super) fn forget(txn: &mut Txn<'_>, object: &ObjectId) -> Result<Option<Occu
 /// ever been occupied.
 pub(super) fn end(txn: &mut Txn<'_>, object: &ObjectId) -> Result<bool, ReadError> {
     let Some(listed) = forget(txn, object)? else { return Ok(false) };
+    withdraw_all(txn, &listed)?;
+    Ok(true)
+}
+
+fn withdraw_all(txn: &mut Txn<'_>, listed: &OccupiedTurnsRow) -> Result<(), ReadError> {
     // The oldest comes last, so that it passes the key to none of the others.
     for id in listed.turns.iter().rev() {
         if let Some((id, row)) = listed_turn(txn, id)? {
             withdraw(txn, id, &row)?;
         }
     }
-    Ok(true)
+    Ok(())
 }
 
 #[cfg(test)]

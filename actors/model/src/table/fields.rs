@@ -29,7 +29,7 @@ pub type Fields = BTreeMap<String, Bytes>;
 pub const FIELDS_HERE_BYTES_MAX: usize = 4 << 10;
 /// The same for a state with many fields.
 const SMALL_STATE_BYTES_MAX: usize = 512;
-/// Maximum fields of a larger state in the object's row, because each change decodes all of them.
+/// Maximum fields of a larger state in the object's row, because each change copies all of them.
 const LARGER_STATE_FIELDS_MAX: usize = 32;
 
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -89,8 +89,8 @@ impl ObjectRow {
         Ok(FieldsHere::of(self)?.map(|here| here.fields.into_iter().map(|field| (field.name, field.value)).collect()))
     }
 
-    /// Returns the inline fields with new values, and copies the others as bytes. Returns `None` unless all changed fields are
-    /// inline before and after. `bytes_max` is that of [`FieldsPlace::here_within`].
+    /// Returns the inline fields with new values, and copies the others as bytes. Returns `None` unless all changed
+    /// fields are inline before and after. `bytes_max` is that of [`FieldsPlace::here_within`].
     ///
     /// # Errors
     /// [`ReadError`] when they do not decode.

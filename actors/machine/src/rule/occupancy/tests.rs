@@ -305,6 +305,22 @@ fn restored_object_with_an_unchanged_room_receives_no_turn() {
 }
 
 #[test]
+fn restore_that_overtakes_queued_runs_repeats_none() {
+    for (was_occupied, is_occupied, is_behind_a_turn) in (0..8).map(|bits| (bits & 1 > 0, bits & 2 > 0, bits & 4 > 0)) {
+        let mut world = if is_occupied { with_state() } else { occupied() };
+        if is_behind_a_turn {
+            world.apply(invoked(invoke(60, turn_on("k"))));
+        }
+        world.apply(flip(2, is_occupied));
+        restore(&mut world, was_occupied);
+        world.apply(flip(3, is_occupied));
+
+        let difference = Vec::from_iter((is_occupied != was_occupied).then_some(is_occupied));
+        assert_eq!(queued_arguments(&world), difference, "{was_occupied} {is_occupied} {is_behind_a_turn}");
+    }
+}
+
+#[test]
 fn image_with_queued_runs_names_what_the_turn_has_received() {
     for (mut world, was_occupied) in [(with_state(), false), (occupied(), true)] {
         world.start_flow(7, flow_on("k"));
