@@ -61,7 +61,9 @@ impl FieldsHere {
 }
 
 fn fits_here(fields: usize, bytes: usize, bytes_max: usize) -> bool {
-    bytes <= if fields <= LARGER_STATE_FIELDS_MAX { bytes_max } else { bytes_max.min(SMALL_STATE_BYTES_MAX) }
+    let has_many_fields = fields > LARGER_STATE_FIELDS_MAX;
+    let limit = if has_many_fields { bytes_max.min(SMALL_STATE_BYTES_MAX) } else { bytes_max };
+    bytes <= limit
 }
 
 impl FieldsPlace {
