@@ -223,6 +223,34 @@ async fn collection_keeps_parts_of_concurrent_snapshot() {
     assert!(other.verify(manifest.id(), true).await.unwrap().is_sound());
 }
 
+#[tokio::test]
+async fn snapshot_that_ends_after_the_listing_of_parts_is_not_damaged() {
+    let memory = MemoryStore::new();
+    let store: Arc<dyn ObjectStore> = Arc::new(memory.clone());
+    let uploader = repository(&store).await.on_calling_thread();
+    create(&uploader, 10, rows(20, 0)).await.unwrap();
+    let listings = Arc::new(Mutex::new(Vec::new()));
+    let faulty = Faulty::new(memory);
+    faulty.set_rule({
+        let listings = Arc::clone(&listings);
+        move |action, prefix| {
+            let mut listings = listings.lock().unwrap();
+            if action == "list" && prefix.ends_with("/parts/") {
+                listings.push("parts");
+            } else if action == "list" && prefix.ends_with("/snapshots/") && *listings == ["parts"] {
+                unconstrained(create(&uploader, 20, rows(500, 1))).now_or_never().unwrap().unwrap();
+                listings.push("snapshots");
+            }
+            Fate::Done
+        }
+    });
+
+    let collector = Repository::open(Arc::new(faulty), "c1").await.unwrap();
+    let collected = collector.collect(P3, 1, GRACE, DAY_MS).await.unwrap();
+    assert_eq!(*listings.lock().unwrap(), ["parts", "snapshots"]);
+    assert_eq!(collected.damaged, []);
+}
+
 /// The state returns to an earlier one, and another node saves it just before the collector deletes the old parts.
 #[tokio::test]
 async fn snapshot_during_deletion_of_equal_parts_stays_sound() {

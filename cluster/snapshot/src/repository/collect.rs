@@ -150,6 +150,8 @@ impl Repository {
                 && !collection.history.contains_key(&listed.id)
             {
                 self.keep(listed.id, collection).await?;
+                // Its own parts may be newer than their listing, so the next collection judges it.
+                collection.done.damaged.retain(|id| *id != listed.id);
             }
         }
         if collection.has_unreadable {
