@@ -59,6 +59,7 @@ pub(crate) fn apply(txn: &mut Txn<'_>, command: Command) -> Result<(), ReadError
         Some(Body::Relay(relay)) => handover::relay(txn, request, *relay),
         Some(Body::Yield(order)) => handover::end(txn, *order),
         Some(Body::Activate(row)) => activate::apply(txn, &row),
+        Some(Body::NameBuild(named)) => activate::name(txn, named.build),
         Some(Body::Index(order)) => {
             index::apply(txn, request, *order);
             Ok(())

@@ -31,4 +31,22 @@ pub struct StartedBuildRow {
     /// The fingerprint of the program.
     #[prost(fixed64, tag = "1")]
     pub build: u64,
+    /// The nonce of the latest restore that has lost messages, or 0.
+    #[prost(fixed64, tag = "2")]
+    pub restore: u64,
+}
+
+impl StartedBuildRow {
+    /// Returns a number that changes with each deploy and each lossy restore, or 0 if the build is unknown.
+    #[must_use]
+    pub fn mark(&self) -> u64 {
+        if self.build == 0 { 0 } else { self.build ^ self.restore }
+    }
+}
+
+/// Names the build of a leader that began before level 17.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct NameBuild {
+    #[prost(fixed64, tag = "1")]
+    pub build: u64,
 }

@@ -66,7 +66,7 @@ pub struct Command {
     pub request: u64,
     #[prost(
         oneof = "Body",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 25, 26, 27, 28, 29, 35, 36"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20, 21, 25, 26, 27, 28, 29, 35, 36, 37"
     )]
     pub body: Option<Body>,
 }
@@ -144,6 +144,9 @@ pub enum Body {
     /// Since level 17.
     #[prost(message, boxed, tag = "36")]
     Occupy(Box<Occupy>),
+    /// Since level 17.
+    #[prost(message, tag = "37")]
+    NameBuild(crate::active_build::NameBuild),
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]

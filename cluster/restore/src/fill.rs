@@ -21,7 +21,7 @@ use crate::split::messages::OutboxDrain;
 use crate::transactions::{self, TransactionRisks};
 use crate::{
     AccessRestriction, FillOptions, Gap, LogUse, PassedOver, RestoreError, SavedDeployment, applied, error, logs, meta,
-    schedules,
+    permits, schedules,
 };
 
 /// The result of filling a store.
@@ -172,6 +172,7 @@ pub(crate) async fn fill_from(
             risks.prepared.extend(transactions::prepared_turns(store, partition.id.partition)?);
             risks.unique_fields.extend(transactions::reset_claims(store, partition.id.partition, log_time)?);
             schedules::forget_lost_runs(store, partition.id.partition, repository.cluster().partitions)?;
+            permits::outdate_waiters(store, partition.id.partition, options.nonce)?;
         }
     }
     let keeps_id = options.cluster_id == repository.cluster().cluster_id;

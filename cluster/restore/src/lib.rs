@@ -30,6 +30,7 @@ mod meta;
 mod moment;
 mod offline;
 mod options;
+mod permits;
 pub mod replay;
 mod repository;
 mod resume;

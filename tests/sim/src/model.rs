@@ -290,6 +290,7 @@ impl PartitionModel {
         match command.body {
             Some(Body::LeaderStart(start)) => self.start_leader(&start),
             Some(Body::Activate(row)) => self.activate(row),
+            Some(Body::NameBuild(named)) => self.name_build(named.build),
             Some(Body::Handover(handover)) => self.announce(&handover),
             Some(Body::Relay(relay)) => return self.relay(*relay),
             Some(Body::Yield(command)) => self.yield_attempt(*command),

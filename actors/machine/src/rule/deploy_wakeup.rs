@@ -2,17 +2,20 @@
 //!
 //! - Flows that wait for permits, since [`history::PERMIT_RECOVERY`]. Only their code knows their limits. A woken flow
 //!   repeats its requests, so a changed limit applies although no new flow arrives. An unchanged request keeps its place
-//!   in the queue.
+//!   in the queue. A failover within one build wakes only one flow for each limit and chunk, because the program's
+//!   configuration may still have changed the number.
 //! - Invocations that wait for code, since [`history::CODE_WAKES`].
 //! - Flows that have freed their key under another build. A mended condition may hold although the object never changes
-//!   again. A failover within one build leaves these flows alone, unless the partition's first leader began before it
-//!   knew the feature level, and so named no build.
+//!   again. A failover within one build leaves these flows alone.
 //!
 //! A new leader wakes up to 128 of them in each 100 ms. Free permits go to those that wake first.
+
+use std::collections::BTreeSet;
 
 use abide_model::active_build::StartedBuildRow;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::level;
+use abide_model::permit::LimitId;
 use abide_model::table::{
     Expiries, Expiry, ExpiryKey, Group, InvocationRow, Invocations, StartedBuilds, Status, StatusKind, Table, TimerKey,
     Timers,
@@ -31,16 +34,22 @@ const WOKEN_MAX: usize = 128;
 /// The pause between two chunks, in ms. It leaves the handlers time for other work.
 const PAUSE_MS: u64 = 100;
 
-/// Returns the build of the latest leader, or 0 if none has named one.
-pub(crate) fn started_build(txn: &Txn<'_>) -> Result<u64, ReadError> {
-    Ok(txn.get::<StartedBuilds>(&())?.unwrap_or_default().build)
+/// Returns the [`StartedBuildRow::mark`] of the latest leader.
+pub(crate) fn build_mark(txn: &Txn<'_>) -> Result<u64, ReadError> {
+    Ok(txn.get::<StartedBuilds>(&())?.unwrap_or_default().mark())
+}
+
+pub(crate) fn record_build(txn: &mut Txn<'_>, build: u64) -> Result<(), ReadError> {
+    let known = txn.get::<StartedBuilds>(&())?.unwrap_or_default();
+    if txn.has_level(level::KEY_WAITS) && build != 0 && build != known.build {
+        txn.put::<StartedBuilds>(&(), &StartedBuildRow { build, ..known });
+    }
+    Ok(())
 }
 
 /// Records the `build` of a new leader, and wakes the first chunk.
 pub(crate) fn wake_all(txn: &mut Txn<'_>, build: u64) -> Result<(), ReadError> {
-    if txn.has_level(level::KEY_WAITS) && build != 0 && build != started_build(txn)? {
-        txn.put::<StartedBuilds>(&(), &StartedBuildRow { build });
-    }
+    record_build(txn, build)?;
 
     let has_any = |status| {
         let (from, to) = Group::listed(status, None, None);
@@ -60,7 +69,8 @@ pub(crate) fn wake_from(txn: &mut Txn<'_>, first: InvocationId) -> Result<usize,
 }
 
 fn wake(txn: &mut Txn<'_>, from: &[u8]) -> Result<usize, ReadError> {
-    let build = started_build(txn)?;
+    let build = build_mark(txn)?;
+    let mut probed = BTreeSet::new();
     let mut waiting = Vec::new();
     let mut read = 0;
     let mut bytes = 0;
@@ -72,14 +82,15 @@ fn wake(txn: &mut Txn<'_>, from: &[u8]) -> Result<usize, ReadError> {
         }
         read += 1;
         bytes += row.encoded_len();
-        if is_waiter(&row, build) {
+        if is_waiter(&row, build, &mut probed) {
             waiting.push(id);
         }
         true
     })?;
     for id in waiting {
         // The scan does not see the earlier writes of this command.
-        let Some(mut row) = txn.get::<Invocations>(&id)?.filter(|row| is_waiter(row, build)) else { continue };
+        let still_waits = |row: &InvocationRow| is_waiter(row, build, &mut BTreeSet::new());
+        let Some(mut row) = txn.get::<Invocations>(&id)?.filter(still_waits) else { continue };
         if let Some(Status::BackingOff(due)) = row.status {
             txn.delete::<Timers>(&TimerKey::retry(Millis(due), id));
             postpone::retry(txn, id, &mut row)?;
@@ -97,10 +108,16 @@ fn wake(txn: &mut Txn<'_>, from: &[u8]) -> Result<usize, ReadError> {
     Ok(read)
 }
 
-fn is_waiter(row: &InvocationRow, build: u64) -> bool {
+/// `probed` has the limits for which this chunk already wakes a flow.
+fn is_waiter(row: &InvocationRow, build: u64, probed: &mut BTreeSet<LimitId>) -> bool {
     match row.status {
         Some(Status::Suspended(_)) if row.has_freed_key() && row.waiting_build != build => true,
-        Some(Status::Suspended(_)) => row.permits.iter().any(|claim| !claim.granted),
+        Some(Status::Suspended(_)) => {
+            let is_outdated = build == 0 || row.waiting_build != build;
+            let mut limits = row.permits.iter().filter(|claim| !claim.granted).map(|claim| &claim.request.limit);
+            // No grant will ever wake the waiter of a closed limit.
+            limits.any(|limit| is_outdated || limit.max == 0 || probed.insert(limit.id()))
+        }
         Some(Status::BackingOff(_)) => row.awaits_code,
         _ => false,
     }

@@ -88,7 +88,7 @@ pub(crate) fn free_key(
     txn.put::<Objects>(object, &state);
 
     row.is_key_waiter = true;
-    row.waiting_build = deploy_wakeup::started_build(txn)?;
+    row.waiting_build = deploy_wakeup::build_mark(txn)?;
     row.mailbox_seq = None;
     start::rest(txn, id, row, Status::Suspended(awaiting));
     txn.emit(Effect::Abort { invocation: id, object: Some(object.clone()) });

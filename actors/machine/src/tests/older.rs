@@ -44,6 +44,7 @@ fn without_tokens(mut body: Body) -> Body {
         | Body::Relay(_)
         | Body::Yield(_)
         | Body::Activate(_)
+        | Body::NameBuild(_)
         | Body::TimerRun(_)
         | Body::Occupy(_)
         | Body::Index(_) => {}

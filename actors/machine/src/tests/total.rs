@@ -46,6 +46,7 @@ fn is_request(body: &Body) -> bool {
         | Body::Handover(_)
         | Body::Yield(_)
         | Body::TimerRun(_)
+        | Body::NameBuild(_)
         | Body::Activate(_) => false,
     }
 }

@@ -225,7 +225,8 @@ pub struct InvocationRow {
     /// Whether it is among the [`ObjectRow::waiters`] of its object. Since level 17.
     #[prost(bool, tag = "49")]
     pub is_key_waiter: bool,
-    /// The [`crate::active_build::StartedBuildRow::build`] when it last freed its key. Since level 17.
+    /// The [`crate::active_build::StartedBuildRow::mark`] when it last freed its key, or suspended for a permit. Since
+    /// level 17.
     #[prost(fixed64, tag = "75")]
     pub waiting_build: u64,
     /// Since level 14.

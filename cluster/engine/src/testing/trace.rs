@@ -111,6 +111,7 @@ impl Trace {
             Body::Handover(handover) => format!("handover    {} kept", handover.draining.len()),
             Body::Relay(relay) => return self.command(relay.command.as_ref()?.body.as_ref()?),
             Body::Yield(order) => format!("yielded     {} {}", self.target(&order.attempt.id), show(&order.attempt.id)),
+            Body::NameBuild(named) => format!("build       {:016x}", named.build),
             Body::Activate(row) => format!("build       {:016x}", row.build),
             Body::FireTimers(_) | Body::OutboxAck(_) => return None,
         };

@@ -1,6 +1,6 @@
 //! Keeps a leader from starting while another build is active (decision 0044).
 
-use abide_model::active_build::ActiveBuildRow;
+use abide_model::active_build::{ActiveBuildRow, NameBuild};
 use abide_model::command::{Body, Command, LeaderStart};
 use abide_model::level::KEY_WAITS;
 use abide_model::table::ActiveBuilds;
@@ -41,6 +41,14 @@ impl Partition {
         let build = (!self.is_alone()).then_some(self.settings.build);
         let started_build = if self.proposals.entry_version() >= KEY_WAITS { self.settings.build } else { 0 };
         Command::new(Body::LeaderStart(LeaderStart { term, build, started_build }))
+    }
+
+    /// Adds the build that [`Self::leader_start`] had to omit, if the entries now rise to a `version` that has it.
+    pub(super) fn name_build(&mut self, version: u8) {
+        let build = self.settings.build;
+        if build != 0 && self.proposals.entry_version() < KEY_WAITS && version >= KEY_WAITS {
+            self.take_command(Command::new(Body::NameBuild(NameBuild { build })));
+        }
     }
 
     pub(super) fn activate(&mut self, row: ActiveBuildRow) {

@@ -201,6 +201,7 @@ impl Partition {
         if upgrades_tables && let Some(leadership) = &mut self.leadership {
             // The first entry of the new format upgrades the tables. A due timer makes an idle partition propose one.
             leadership.next_timer = Some(self.now);
+            self.name_build(version);
         }
         self.proposals.entry_version = version;
     }

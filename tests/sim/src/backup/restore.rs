@@ -10,7 +10,7 @@ use abide_model::command::{Body, Command};
 use abide_model::id::{Millis, PartitionId};
 use abide_model::table::{
     Applied, Claims, Direction, Duplicates, Expiries, Expiry, IndexDefinitions, Outbox, RestoredLogs, Schedules,
-    Sequences, Table,
+    Sequences, StartedBuilds, Table,
 };
 use abide_model::view::{RawView, ReadError, View as _};
 use abide_partition::{Input, Output, Partition, PartitionSettings};
@@ -258,6 +258,8 @@ fn same_rows(p: u32, report: &Report, before: &Rows, view: &Overlay) -> Check {
         if !report.gaps.is_empty() {
             drop_active_runs(rows);
             drop_claims(rows);
+            // Such a restore marks the build, so that all waiters repeat their requests.
+            rows.retain(|key, _| key.first() != Some(&StartedBuilds::TAG));
         }
     }
     let key = Bytes::copy_from_slice(&Applied::encode_key(&()));

@@ -346,6 +346,9 @@ impl PartitionModel {
             if !inv.claims.iter().any(|claim| claim.for_step && awaited.contains(&claim.request.completion)) {
                 inv.failures = 0;
             }
+            if inv.claims.iter().any(|claim| !claim.granted) {
+                inv.waiting_build = self.started_build;
+            }
             inv.status = ModelStatus::Suspended(ids);
             self.release_stopped(id);
         }

@@ -42,6 +42,12 @@ impl PartitionModel {
         self.wake_first_waiters();
     }
 
+    pub(super) fn name_build(&mut self, build: u64) {
+        if self.active_build.as_ref().is_none_or(|active| active.build == build) {
+            self.started_build = build;
+        }
+    }
+
     pub(super) fn activate(&mut self, row: ActiveBuildRow) {
         self.counts.add("switches of builds", u64::from(self.active_build.is_some() && row.build != 0));
         self.active_build = (row.build != 0).then_some(row);

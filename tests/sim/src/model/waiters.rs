@@ -1,6 +1,7 @@
 //! The chunks in which a new leader wakes the work that waits for permits, for code, or for a condition of another build.
 
 use abide_model::id::InvocationId;
+use abide_model::permit::LimitId;
 use abide_model::table::Expiry;
 
 use super::timer::Timer;
@@ -42,7 +43,7 @@ impl PartitionModel {
 
     pub(super) fn wake_chunk(&mut self, chunk: WaiterChunk) {
         for id in chunk.waiting {
-            let Some(inv) = self.invocations.get(&id).filter(|inv| is_waiter(inv, self.started_build)) else {
+            let Some(inv) = self.invocations.get(&id).filter(|inv| is_waiter(inv, self.started_build, &mut Vec::new())) else {
                 continue;
             };
             if let ModelStatus::BackingOff(due) = inv.status {
@@ -60,11 +61,12 @@ impl PartitionModel {
 
     fn read_chunk(&self, first: InvocationId) -> WaiterChunk {
         let mut waiting = Vec::new();
+        let mut asked = Vec::new();
         for (read, (id, inv)) in self.invocations.range(first..).enumerate() {
             if read == READ_MAX || waiting.len() == WOKEN_MAX {
                 return WaiterChunk { waiting, next: Some(*id) };
             }
-            if is_waiter(inv, self.started_build) {
+            if is_waiter(inv, self.started_build, &mut asked) {
                 waiting.push(*id);
             }
         }
@@ -72,10 +74,18 @@ impl PartitionModel {
     }
 }
 
-fn is_waiter(inv: &InvocationModel, build: u64) -> bool {
+fn is_waiter(inv: &InvocationModel, build: u64, asked: &mut Vec<LimitId>) -> bool {
     match inv.status {
         ModelStatus::Suspended(_) if inv.is_key_waiter && inv.seq.is_none() && inv.waiting_build != build => true,
-        ModelStatus::Suspended(_) => inv.claims.iter().any(|claim| !claim.granted),
+        ModelStatus::Suspended(_) => inv.claims.iter().filter(|claim| !claim.granted).any(|claim| {
+            let limit = &claim.request.limit;
+            if build == 0 || inv.waiting_build != build || limit.max == 0 {
+                return true;
+            }
+            let is_first = !asked.contains(&limit.id());
+            asked.push(limit.id());
+            is_first
+        }),
         ModelStatus::BackingOff(_) => inv.awaits_code,
         _ => false,
     }

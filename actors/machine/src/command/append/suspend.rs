@@ -9,7 +9,7 @@ use abide_model::view::ReadError;
 use super::{AppendStep, AppendingAttempt, StepResult, Violation, finish, state};
 use crate::rule::complete::EndCause;
 use crate::rule::control::kept;
-use crate::rule::{key_wait, permit, replay_boundary, retries, start, trace};
+use crate::rule::{deploy_wakeup, key_wait, permit, replay_boundary, retries, start, trace};
 use crate::txn::Txn;
 
 pub(super) fn suspension(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: &RawMessage) -> StepResult {
@@ -45,6 +45,9 @@ pub(super) fn suspension(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw:
         state::publish_now(txn, attempt)?;
         key_wait::free_key(txn, &object, attempt.id, &mut attempt.row, release, awaiting)?;
     } else {
+        if attempt.row.permits.iter().any(|claim| !claim.granted) {
+            attempt.row.waiting_build = deploy_wakeup::build_mark(txn)?;
+        }
         replay_boundary::record_all(txn, &mut attempt.row);
         start::rest(txn, attempt.id, &mut attempt.row, Status::Suspended(awaiting));
     }

@@ -1,4 +1,5 @@
-use abide_model::command::{Body, Deliver, FlowMessage, Next, Verb};
+use abide_model::active_build::NameBuild;
+use abide_model::command::{Body, Deliver, FlowMessage, LeaderStart, Next, Verb};
 use abide_model::permit::{RATE_WINDOWS_MAX, StepRelease};
 use abide_model::table::{LimitQueues, Limits, Permits};
 
@@ -129,6 +130,21 @@ fn new_leader_wakes_waiting_flows_in_chunks_and_keeps_their_order() {
     assert_eq!((suspended(&world), holders(&world)), (11, vec![id(3)]));
     world.at(2_100).apply(fire());
     assert_eq!(suspended(&world), 1);
+}
+
+#[test]
+fn new_leader_of_the_same_build_wakes_one_flow_per_limit_unless_it_is_closed() {
+    let lead = |started_build| Body::LeaderStart(LeaderStart { term: 1, build: None, started_build });
+    let woken = |max, next_build| {
+        let mut world = claiming(10, &request(Code::ACQUIRE, max, 0));
+        world.apply(Body::NameBuild(NameBuild { build: 7 }));
+        for number in 2..=10 {
+            world.append(id(number), vec![suspend(&[1], &[])]);
+        }
+        world.apply(lead(next_build));
+        (2..=10).filter(|number| world.status(id(*number)) == "running").count()
+    };
+    assert_eq!([woken(1, 7), woken(1, 8), woken(0, 7)], [1, 9, 9]);
 }
 
 #[test]
