@@ -1,5 +1,11 @@
 # Recording and alert rules. The label `job` identifies a cluster, so scrape each cluster in its own job.
 # Each alert ends in a comparison with its threshold. The tests remove it to check that a real cluster supplies the data.
+#
+# The nodes decide what is a problem, and list it in `abide_problem_age_seconds`. An alert on that gauge only selects
+# problems, and says how old they must be. Work can be older than its problem, so those alerts also wait for a minute.
+# They keep firing through the restart of a single node.
+#
+# The runbooks are a page of the web UI. `abide monitoring rules --admin URL` prints this file with links to that address.
 groups:
   - name: abide
     rules:
@@ -17,63 +23,22 @@ groups:
         expr: sum by (job, service, handler, waits_for) (abide_handler_backlog_invocations)
       - record: job_handler:abide_backlog_age_seconds:max
         expr: max by (job, service, handler) (abide_handler_backlog_age_seconds)
-      # While a leader moves, a scrape can miss its work or count it twice. The median ignores such scrapes.
-      - record: job_handler_wait:abide_backlog_invocations:median1m
-        expr: quantile_over_time(0.5, job_handler_wait:abide_backlog_invocations:sum[1m])
-      # Fewer than five requests with 401 or 429 in three minutes do not count.
-      - record: job_handler_status:abide_rejected_requests:ratio_rate3m
-        expr: |-
-          sum by (job, service, handler, status) (rate(abide_handler_rejected_requests_total[3m]))
-          / on (job, service, handler) group_left () (sum by (job, service, handler) (rate(abide_ingress_requests_total[3m])) > 0)
-          unless sum by (job, service, handler, status) (increase(abide_handler_rejected_requests_total{status!="503"}[3m])) < 5
       - record: job_handler:abide_ingress_request_seconds:p99_5m
         expr: histogram_quantile(0.99, sum by (job, service, handler, le) (rate(abide_ingress_request_seconds_bucket[5m])))
       - record: job_status:abide_invocations:sum
         expr: sum by (job, status) (abide_invocations)
-      - record: job_partition:abide_spare_voters:max
-        expr: max by (job, partition) (abide_partition_voters_reachable - floor((abide_partition_voters > 1) / 2) - 1)
-      - record: job:abide_snapshot_interval_seconds:max
-        expr: max by (job) (abide_snapshot_interval_seconds)
-      # A single voter has no failovers, so every new term counts there.
-      - record: job_partition:abide_lost_leaders:increase15m
-        expr: |-
-          sum by (job, partition) (increase(abide_partition_failovers_total[15m]))
-            and on (job, partition) max_over_time(abide_partition_voters[15m]) > 1
-          or max by (job, partition) (changes(abide_partition_term[15m]))
       - record: job_handler:abide_paused_invocations:sum
         expr: sum by (job, service, handler) (abide_handler_paused_invocations)
       - record: job_handler:abide_dead_letters:sum
         expr: sum by (job, service, handler) (abide_handler_dead_letters)
       - record: job_handler:abide_failing_invocations:sum
         expr: sum by (job, service, handler) (abide_handler_failing_invocations)
-      # The age of a backlog, or 0 if it will be gone within six hours at its pace of the last four minutes. The pace covers all
-      # queues of a handler, because one stays full while the one before it drains.
-      - record: job_handler_wait:abide_stalled_backlog_age_seconds:max
+      # A single voter has no failovers, so every new term counts there.
+      - record: job_partition:abide_lost_leaders:increase15m
         expr: |-
-          max_over_time(job_handler:abide_backlog_age_seconds:max[1m])
-            * on (job, service, handler) group_right () (job_handler_wait:abide_backlog_invocations:median1m > bool 0)
-            * on (job, service, handler) group_left ()
-            (sum by (job, service, handler) (predict_linear(job_handler_wait:abide_backlog_invocations:median1m[4m], 6 * 3600)) > bool 0)
-      # This median sees every scrape, even if the rules run only once per minute. One wrong size would spoil three periods below.
-      - record: job_handler:abide_backlog_invocations:median1m
-        expr: quantile_over_time(0.5, sum by (job, service, handler) (abide_handler_backlog_invocations)[1m:15s])
-      - record: job_handler:abide_backlog_invocations:delta150s
-        expr: delta(job_handler:abide_backlog_invocations:median1m[150s])
-      # The growth of the oldest wait in three periods of 150 s, or 0 unless the backlog has grown by five invocations in each.
-      # A burst grows in fewer periods, and a busy healthy queue by fewer invocations.
-      - record: job_handler:abide_steady_backlog_age_seconds:delta450s
-        expr: |-
-          delta(job_handler:abide_backlog_age_seconds:max[450s])
-            and job_handler:abide_backlog_invocations:delta150s >= 5
-            and job_handler:abide_backlog_invocations:delta150s offset 150s >= 5
-            and job_handler:abide_backlog_invocations:delta150s offset 300s >= 5
-          or 0 * job_handler:abide_backlog_age_seconds:max
-      # The age of a backlog whose size and age grow steadily, or 0. Such an age may take an hour to reach five minutes.
-      - record: job_handler_wait:abide_growing_backlog_age_seconds:max
-        expr: |-
-          max_over_time(job_handler:abide_backlog_age_seconds:max[1m])
-            * on (job, service, handler) group_right () (job_handler_wait:abide_backlog_invocations:median1m > bool 0)
-            * on (job, service, handler) group_left () (max_over_time(job_handler:abide_steady_backlog_age_seconds:delta450s[1m]) > bool 40)
+          sum by (job, partition) (increase(abide_partition_failovers_total[15m]))
+            and on (job, partition) max_over_time(abide_partition_voters[15m]) > 1
+          or max by (job, partition) (changes(abide_partition_term[15m]))
 
       - alert: AbideClusterAway
         expr: (count by (job) (abide_build_info) or 0 * count by (job) (last_over_time(abide_build_info[1d]))) == 0
@@ -81,15 +46,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No node of {{ $labels.job }} answers scrapes."
-          runbook: ops/manual/src/operate/alerts.md#abideclusteraway
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideclusteraway
 
       - alert: AbideNodeAway
-        expr: max by (job, member) (abide_node_unreachable) > 0
-        for: 2m
+        expr: max by (job, subject) (abide_problem_age_seconds{kind="cluster", detail="node-away"}) > 120
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.member }} is unreachable."
-          runbook: ops/manual/src/operate/alerts.md#abidenodeaway
+          summary: "{{ $labels.subject }} is unreachable."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidenodeaway
 
       - alert: AbideNodeNotReady
         expr: abide_ready == 0
@@ -97,101 +61,91 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is not ready."
-          runbook: ops/manual/src/operate/alerts.md#abidenodenotready
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidenodenotready
 
       - alert: AbidePartitionWithoutLeader
-        expr: sum by (job) (1 - max by (job, partition) (abide_partition_available)) > 0
-        for: 1m
+        expr: max by (job) (abide_problem_age_seconds{kind="cluster", detail="no-leader"}) > 60
         labels: {severity: critical}
         annotations:
-          summary: "Partitions without a leader: {{ $value }}."
-          runbook: ops/manual/src/operate/alerts.md#abidepartitionwithoutleader
+          summary: "Partitions have no leader."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidepartitionwithoutleader
 
       - alert: AbideOneNodeFromStandstill
-        expr: sum by (job) (job_partition:abide_spare_voters:max == bool 0) > 0
-        for: 5m
+        expr: max by (job) (abide_problem_age_seconds{kind="cluster", detail="bare-quorum"}) > 300
         labels: {severity: critical}
         annotations:
-          summary: "Partitions that stop if another node fails: {{ $value }}."
-          runbook: ops/manual/src/operate/alerts.md#abideonenodefromstandstill
+          summary: "Partitions stop if another node fails."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideonenodefromstandstill
 
       - alert: AbideFrequentElections
         expr: max by (job) (job_partition:abide_lost_leaders:increase15m) > 10
         labels: {severity: warning}
         annotations:
           summary: "A partition has changed its leader {{ $value | printf \"%.0f\" }} times in 15 minutes."
-          runbook: ops/manual/src/operate/alerts.md#abidefrequentelections
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidefrequentelections
 
       - alert: AbideReplicaLag
-        expr: max by (job, partition) (abide_follower_lag_entries) > 10000
-        for: 5m
+        expr: max by (job) (abide_problem_age_seconds{kind="cluster", detail="replica-lag"}) > 300
         labels: {severity: warning}
         annotations:
-          summary: "A replica of {{ $labels.partition }} is {{ $value }} entries behind."
-          runbook: ops/manual/src/operate/alerts.md#abidereplicalag
+          summary: "A replica stays behind its leader."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidereplicalag
 
       - alert: AbideReplicaDiverged
-        expr: increase(abide_replica_divergence_total[1h]) > 0
+        expr: max by (job) (abide_problem_age_seconds{kind="cluster", detail="diverged"}) > 0
         labels: {severity: critical}
         annotations:
-          summary: "The state of {{ $labels.partition }} on {{ $labels.instance }} differed from other replicas."
-          runbook: ops/manual/src/operate/alerts.md#abidereplicadiverged
+          summary: "The state of a replica has differed from the others."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidereplicadiverged
 
       - alert: AbideClockOff
-        expr: abs(abide_clock_off_seconds) > 5
-        for: 2m
+        expr: max by (job, subject) (abide_problem_age_seconds{kind="cluster", detail="clock"}) > 120
         labels: {severity: warning}
         annotations:
-          summary: "The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}."
-          runbook: ops/manual/src/operate/alerts.md#abideclockoff
+          summary: "The clock of {{ $labels.subject }} is off."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideclockoff
 
       - alert: AbideLogTimeAhead
-        expr: max by (job) (abide_logs_ahead_seconds) > 5
-        for: 2m
+        expr: max by (job) (abide_problem_age_seconds{kind="cluster", detail="log-time"}) > 120
         labels: {severity: warning}
         annotations:
-          summary: "Log time is {{ $value | humanizeDuration }} ahead of the time of day."
-          runbook: ops/manual/src/operate/alerts.md#abidelogtimeahead
+          summary: "Log time is ahead of the time of day."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidelogtimeahead
 
       - alert: AbideSlowDisk
-        expr: avg_over_time(abide_disk_slow[5m]) > 0.5
-        for: 5m
+        expr: max by (job, subject) (abide_problem_age_seconds{kind="cluster", detail="slow-disk"}) > 300
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is slow."
-          runbook: ops/manual/src/operate/alerts.md#abideslowdisk
+          summary: "The disk of {{ $labels.subject }} is slow."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideslowdisk
 
       - alert: AbideDiskFilling
-        expr: predict_linear(abide_disk_free_bytes[1h], 6 * 3600) - abide_disk_reserve_bytes < 0
-        for: 30m
+        expr: max by (job, subject) (abide_problem_age_seconds{kind="cluster", detail="disk-filling"}) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} will be full within six hours."
-          runbook: ops/manual/src/operate/alerts.md#abidediskfilling
+          summary: "The disk of {{ $labels.subject }} will be full within six hours."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidediskfilling
 
       - alert: AbideDiskAlmostFull
-        expr: abide_disk_free_bytes / abide_disk_reserve_bytes < 2
-        for: 1m
+        expr: max by (job, subject) (abide_problem_age_seconds{kind="cluster", detail="disk-full"}) > 60
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is almost full."
-          runbook: ops/manual/src/operate/alerts.md#abidediskalmostfull
+          summary: "The disk of {{ $labels.subject }} is almost full."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidediskalmostfull
 
       - alert: AbideCertificateEnding
-        expr: (abide_certificate_expiry_timestamp_seconds - time()) / 86400 < 14
-        for: 5m
+        expr: max by (job, subject) (abide_problem_age_seconds{kind="cluster", detail="certificate"}) > 300
         labels: {severity: warning}
         annotations:
-          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than 14 days left."
-          runbook: ops/manual/src/operate/alerts.md#abidecertificateending
+          summary: "A certificate of {{ $labels.subject }} has less than 14 days left."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidecertificateending
 
       - alert: AbideOpenFiles
-        expr: abide_process_open_files / abide_process_open_files_max > 0.8
-        for: 5m
+        expr: max by (job, subject) (abide_problem_age_seconds{kind="cluster", detail="open-files"}) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open files."
-          runbook: ops/manual/src/operate/alerts.md#abideopenfiles
+          summary: "{{ $labels.subject }} uses over 80% of its limit of open files."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideopenfiles
 
       - alert: AbideSnapshotsMissing
         expr: (count by (job, instance) (abide_snapshots_total) or 0 * count by (job, instance) (abide_build_info)) == 0
@@ -199,193 +153,232 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} saves no snapshots."
-          runbook: ops/manual/src/operate/alerts.md#abidesnapshotsmissing
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidesnapshotsmissing
 
       - alert: AbideSnapshotOld
-        expr: max by (job) (abide_snapshot_cut_age_seconds) / clamp_min(job:abide_snapshot_interval_seconds:max > 0, 4) > 3
-        for: 5m
+        expr: max by (job) (abide_problem_age_seconds{kind="cluster", detail="snapshot-old"}) > 300
         labels: {severity: critical}
         annotations:
           summary: "No consistent backup was saved in the last three intervals."
-          runbook: ops/manual/src/operate/alerts.md#abidesnapshotold
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidesnapshotold
 
       - alert: AbideBackupLag
-        expr: max by (job) (abide_backup_lag_seconds) > 60
-        for: 2m
+        expr: max by (job) (abide_problem_age_seconds{kind="cluster", detail="backup-lag"}) > 150
         labels: {severity: critical}
         annotations:
-          summary: "The continuous backup lacks more than the last minute."
-          runbook: ops/manual/src/operate/alerts.md#abidebackuplag
+          summary: "The continuous backup lacks the latest work."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidebackuplag
 
       - alert: AbideBackupGap
-        expr: sum by (job) (increase(abide_backup_gaps_total[1h])) > 0
+        expr: max by (job) (abide_problem_age_seconds{kind="cluster", detail="backup-gap"}) > 0
         labels: {severity: warning}
         annotations:
           summary: "The continuous backup has a gap."
-          runbook: ops/manual/src/operate/alerts.md#abidebackupgap
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidebackupgap
 
       - alert: AbideSnapshotCheckOld
-        expr: |-
-          max by (job) (abide_snapshot_check_age_seconds)
-          / clamp_max(72 * (job:abide_snapshot_interval_seconds:max > 0) or job:abide_snapshot_interval_seconds:max + 172800, 172800) > 1
-        for: 15m
+        expr: max by (job) (abide_problem_age_seconds{kind="cluster", detail="snapshot-unchecked"}) > 0
         labels: {severity: warning}
         annotations:
           summary: "The full check of a snapshot is overdue."
-          runbook: ops/manual/src/operate/alerts.md#abidesnapshotcheckold
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidesnapshotcheckold
 
       - alert: AbideSnapshotDamaged
-        expr: sum by (job) (increase(abide_snapshot_damaged_total[1h])) > 0
+        expr: max by (job) (abide_problem_age_seconds{kind="cluster", detail="snapshot-damaged"}) > 0
         labels: {severity: critical}
         annotations:
           summary: "The snapshot store has damaged or lost an object."
-          runbook: ops/manual/src/operate/alerts.md#abidesnapshotdamaged
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidesnapshotdamaged
 
       - alert: AbideQueueGrowing
-        expr: job_handler_wait:abide_stalled_backlog_age_seconds:max > 300 or job_handler_wait:abide_growing_backlog_age_seconds:max > 0
-        for: 3m
+        expr: max by (job, service, handler, detail) (abide_problem_age_seconds{kind="backlog"}) > 300
+        for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
-          summary: >-
-            Invocations of {{ $labels.service }}/{{ $labels.handler }} queue for a {{ $labels.waits_for }},
-            and the oldest invocation has waited {{ $value | humanizeDuration }}.
-          runbook: ops/manual/src/operate/alerts.md#abidequeuegrowing
+          summary: "The queue for a {{ $labels.detail }} of {{ $labels.service }}/{{ $labels.handler }} stands still or keeps growing."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidequeuegrowing
 
       - alert: AbideInvocationsPaused
-        expr: max_over_time(job_handler:abide_paused_invocations:sum[1m]) > 0
-        for: 5m
+        expr: max by (job, service, handler) (abide_problem_age_seconds{kind="paused"}) > 300
+        for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Paused invocations of {{ $labels.service }}/{{ $labels.handler }}: {{ $value }}."
-          runbook: ops/manual/src/operate/alerts.md#abideinvocationspaused
+          summary: "Invocations of {{ $labels.service }}/{{ $labels.handler }} are paused."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideinvocationspaused
 
       - alert: AbideInvocationsRetrying
-        expr: quantile_over_time(0.5, job_handler:abide_failing_invocations:sum[1m]) > 0
-        for: 5m
+        expr: max by (job, service, handler) (abide_problem_age_seconds{kind=~"failing|version"}) > 300
+        for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
           summary: "Invocations of {{ $labels.service }}/{{ $labels.handler }} keep failing and retrying."
-          runbook: ops/manual/src/operate/alerts.md#abideinvocationsretrying
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideinvocationsretrying
 
       - alert: AbideDeadlock
-        expr: max by (job) (abide_deadlocks) > 0
-        for: 2m
+        expr: max by (job, service, handler) (abide_problem_age_seconds{kind="deadlock", detail=""}) > 60
+        for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Invocations wait for each other. Cycles: at least {{ $value }}."
-          runbook: ops/manual/src/operate/alerts.md#abidedeadlock
+          summary: "Invocations wait for each other."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidedeadlock
 
       - alert: AbideTurnPrepared
-        expr: sum by (job) (abide_prepared_turns_overdue) > 0
-        for: 2m
+        expr: max by (job, service, handler) (abide_problem_age_seconds{kind="prepared"}) > 60
+        for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Turns hold their keys and wait for their commit. Turns: {{ $value }}."
-          runbook: ops/manual/src/operate/alerts.md#abideturnprepared
+          summary: "Turns of {{ $labels.service }}/{{ $labels.handler }} hold their keys and wait for their commit."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideturnprepared
 
       - alert: AbideUniqueDuplicates
-        expr: sum by (job) (abide_unique_duplicates) > 0
-        for: 10m
+        expr: max by (job, service) (abide_problem_age_seconds{kind="duplicates"}) > 540
+        for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Objects share values of unique fields. Values: {{ $value }}."
-          runbook: ops/manual/src/operate/alerts.md#abideuniqueduplicates
+          summary: "Objects of {{ $labels.service }} share values of a unique field."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideuniqueduplicates
 
       - alert: AbideIndexNotReady
-        expr: sum by (job) (rate(abide_index_rejections_total{reason="not_ready"}[5m])) > 0
-        for: 15m
+        expr: max by (job) (abide_problem_age_seconds{kind="cluster", detail="index-unready"}) > 0
         labels: {severity: warning}
         annotations:
           summary: "Queries fail because their index is not ready."
-          runbook: ops/manual/src/operate/alerts.md#abideindexnotready
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideindexnotready
 
       - alert: AbideDeadLetters
-        expr: max_over_time(job_handler:abide_dead_letters:sum[1m]) > 0
-        for: 5m
+        expr: max by (job, service, handler) (abide_problem_age_seconds{kind="dead-letters"}) > 300
+        for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Dead letters of {{ $labels.service }}/{{ $labels.handler }}: {{ $value }}."
-          runbook: ops/manual/src/operate/alerts.md#abidedeadletters
+          summary: "{{ $labels.service }}/{{ $labels.handler }} has dead letters."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidedeadletters
 
       - alert: AbideHandlerFailing
-        expr: job_handler:abide_faults:rate5m / (job_handler:abide_invocations_completed:rate5m > 0) > 0.2
-        for: 5m
+        expr: max by (job, service, handler) (abide_problem_age_seconds{kind="failure-rate"}) > 300
+        for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the invocations of {{ $labels.service }}/{{ $labels.handler }} fail."
-          runbook: ops/manual/src/operate/alerts.md#abidehandlerfailing
+          summary: "{{ $labels.service }}/{{ $labels.handler }} has been failing for {{ $value | humanizeDuration }}."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidehandlerfailing
 
-      # Expired tokens and rate limits reject some requests of a healthy program.
-      - alert: AbideRequestsRejected
-        expr: |-
-          job_handler_status:abide_rejected_requests:ratio_rate3m{status="503"} > 0.2
-          or job_handler_status:abide_rejected_requests:ratio_rate3m{status=~"401|429"} > 0.9
-        for: 4m
+      - alert: AbideHandlerOverdue
+        expr: max by (job, service, handler, detail) (abide_problem_age_seconds{kind="overdue"}) > 300
+        for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.service }}/{{ $labels.handler }} get {{ $labels.status }}."
-          runbook: ops/manual/src/operate/alerts.md#abiderequestsrejected
+          summary: "Invocations of {{ $labels.service }}/{{ $labels.handler }} take too long."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidehandleroverdue
+
+      - alert: AbideScheduleFailing
+        expr: max by (job, service, handler, detail) (abide_problem_age_seconds{kind="schedule"}) > 300
+        for: 1m
+        keep_firing_for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Scheduled runs of {{ $labels.service }}/{{ $labels.handler }} fail or are skipped."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideschedulefailing
+
+      - alert: AbideRouteFailing
+        expr: max by (job, handler, detail) (abide_problem_age_seconds{kind="route"}) > 300
+        for: 1m
+        keep_firing_for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Requests to {{ $labels.handler }} get {{ $labels.detail }} or a similar status."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideroutefailing
+
+      - alert: AbideRequestsRejected
+        expr: max by (job, service, handler, detail) (abide_problem_age_seconds{kind="rejected"}) > 300
+        for: 1m
+        keep_firing_for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Requests to {{ $labels.service }}/{{ $labels.handler }} get {{ $labels.detail }}."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abiderequestsrejected
 
       - alert: AbideProjectionBehind
-        expr: max by (job, service) (abide_projection_lag_seconds) > 60
-        for: 5m
+        expr: max by (job, service) (abide_problem_age_seconds{kind="projection", detail="behind"}) > 300
+        for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "The projection of {{ $labels.service }} is {{ $value | humanizeDuration }} behind."
-          runbook: ops/manual/src/operate/alerts.md#abideprojectionbehind
+          summary: "The projection of {{ $labels.service }} fails or is behind."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideprojectionbehind
 
       - alert: AbideProjectionUnattended
-        expr: count by (job) (max by (job, partition) (abide_partition_available{partition!="meta"})) - on (job) group_right sum by (job, service) (abide_projection_partitions) > 0
-        for: 10m
+        expr: max by (job, service) (abide_problem_age_seconds{kind="projection", detail="unattended"}) > 540
+        for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Partitions in which no node projects {{ $labels.service }}: {{ $value }}."
-          runbook: ops/manual/src/operate/alerts.md#abideprojectionunattended
+          summary: "In some partitions, no node projects {{ $labels.service }}."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideprojectionunattended
 
       - alert: AbideSubscriptionHalted
-        expr: sum by (job, subscription) (abide_subscription_halted_partitions) > 0
-        for: 2m
+        expr: max by (job, subject, service, handler) (abide_problem_age_seconds{kind="subscription", detail="halted"}) > 60
+        for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Topic partitions that {{ $labels.subscription }} does not read: {{ $value }}."
-          runbook: ops/manual/src/operate/alerts.md#abidesubscriptionhalted
+          summary: "{{ $labels.subject }} does not read some partitions of its topic."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidesubscriptionhalted
 
       - alert: AbideSubscriptionBehind
-        expr: sum by (job, subscription) (abide_subscription_lag_records) > 10000
-        for: 15m
+        expr: max by (job, subject) (abide_problem_age_seconds{kind="subscription", detail="behind"}) > 900
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.subscription }} is {{ $value }} records behind."
-          runbook: ops/manual/src/operate/alerts.md#abidesubscriptionbehind
+          summary: "{{ $labels.subject }} stays behind its topic."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidesubscriptionbehind
 
       - alert: AbideThreadBlocked
-        expr: sum by (job, service, handler) (abide_host_blocked_threads) > 0
-        for: 1m
+        expr: max by (job, service, handler) (abide_problem_age_seconds{kind="slow-call"}) > 60
         labels: {severity: warning}
         annotations:
-          summary: "Code of {{ $labels.service }}/{{ $labels.handler }} blocks threads: {{ $value }}."
-          runbook: ops/manual/src/operate/alerts.md#abidethreadblocked
+          summary: "Code of {{ $labels.service }}/{{ $labels.handler }} blocks a thread."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidethreadblocked
 
       - alert: AbideStepSilent
-        expr: sum by (job, service, handler) (abide_host_silent_steps) > 0
-        for: 5m
+        expr: max by (job, service, handler) (abide_problem_age_seconds{kind="silent"}) > 300
+        for: 1m
+        keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Steps of {{ $labels.service }}/{{ $labels.handler }} make no progress: {{ $value }}."
-          runbook: ops/manual/src/operate/alerts.md#abidestepsilent
+          summary: "Steps of {{ $labels.service }}/{{ $labels.handler }} make no progress."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidestepsilent
 
       - alert: AbideCodeHeld
-        expr: max by (job, cause) (abide_holds{cause!="paused"}) > 0
-        for: 1m
+        expr: max by (job, service, handler, detail) (abide_problem_age_seconds{kind="hold", detail=~"quarantined|stuck"}) > 60
         labels: {severity: critical}
         annotations:
-          summary: "Code is {{ $labels.cause }}, and its calls fail. Holds: {{ $value }}."
-          runbook: ops/manual/src/operate/alerts.md#abidecodeheld
+          summary: "Code of {{ $labels.service }}{{ with $labels.handler }}/{{ . }}{{ end }} is {{ $labels.detail }}, and its calls fail."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidecodeheld
 
       - alert: AbideCodePaused
-        expr: max by (job) (abide_holds{cause="paused"}) > 0
-        for: 15m
+        expr: max by (job, service, handler) (abide_problem_age_seconds{kind="hold", detail="paused"}) > 900
         labels: {severity: warning}
         annotations:
-          summary: "Code is still paused. Holds: {{ $value }}."
-          runbook: ops/manual/src/operate/alerts.md#abidecodepaused
+          summary: "Code has been paused for {{ $value | humanizeDuration }}."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abidecodepaused
+
+      - alert: AbideOtherProblem
+        expr: |-
+          max by (job, kind, detail, service, handler, subject) (
+            abide_problem_age_seconds{kind=~"closed-limit|erasure|index|stale-schedule|state-without-code|work-without-code"}
+            or abide_problem_age_seconds{kind="cluster", detail=~"|no-key|no-store|snapshot-failing"}
+            or abide_problem_age_seconds{kind="projection", detail=""}
+          ) > 300
+        for: 1m
+        keep_firing_for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "`abide status` has shown a problem of the kind {{ $labels.kind }} for {{ $value | humanizeDuration }}."
+          runbook_url: http://127.0.0.1:9070/ui/runbooks#abideotherproblem

@@ -103,12 +103,20 @@ pub struct Problem {
     pub action: Option<String>,
     /// The time at which the problem began.
     pub since: Option<Time>,
+    /// The word by which an alert selects the problem: see [`crate::ProblemRow::detail`].
+    #[serde(skip)]
+    pub detail: Option<String>,
 }
 
 impl Problem {
     #[must_use]
     pub fn new(severity: Severity, about: Vec<String>, cause: String) -> Self {
-        Self { severity, about, text: cause.clone(), cause, action: None, since: None }
+        Self { severity, about, text: cause.clone(), cause, action: None, since: None, detail: None }
+    }
+
+    #[must_use]
+    pub fn with_detail(self, detail: &str) -> Self {
+        Self { detail: Some(detail.to_owned()), ..self }
     }
 
     #[must_use]

@@ -54,7 +54,7 @@ pub struct Throughput {
     pub cancelled: u64,
     /// How many of them failed, including refusals with a 4xx code. Cancellations do not count.
     pub failed: u64,
-    /// How many of the failures were faults: timeouts, and codes other than 4xx.
+    /// How many of the failures were faults, whose codes are not 4xx.
     pub faults: u64,
     /// The number of attempts that failed. Their invocations may still succeed.
     pub failed_attempts: u64,

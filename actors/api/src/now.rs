@@ -32,6 +32,9 @@ pub struct Now {
     /// The partitions missing from this data, because they did not respond.
     #[serde(default, skip_serializing_if = "is_default")]
     pub silent: Vec<String>,
+    /// Whether a partition or a node has not reported, or has not finished counting. A problem may then be missing.
+    #[serde(skip)]
+    pub is_partial: bool,
     /// Mailboxes that are at least half full, the longest first; at most 20.
     #[serde(default, skip_serializing_if = "is_default")]
     pub mailboxes: Vec<CrowdedMailbox>,
@@ -128,7 +131,7 @@ pub struct Activity {
     pub ended: Vec<u32>,
     /// How many of them failed, including refusals with a 4xx code. Cancellations do not count.
     pub failed: Vec<u32>,
-    /// How many of the failures were faults: timeouts, and codes other than 4xx.
+    /// How many of the failures were faults, whose codes are not 4xx.
     pub faults: Vec<u32>,
     /// The number of attempts that failed in each slot.
     pub failed_attempts: Vec<u32>,

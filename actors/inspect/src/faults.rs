@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use abide_api::Time;
+use abide_model::command::Overlap;
 use abide_model::id::InvocationId;
 use abide_model::table::{LetterBounds, Letters, ScheduleRow, Schedules, Table};
 use abide_model::view::{RawView, ReadError, RowKey, View};
@@ -10,10 +11,10 @@ use abide_model::view::{RawView, ReadError, RowKey, View};
 use crate::invocation::time;
 use crate::{Budget, key_after, visit};
 
-/// The failures of one service or schedule in a partition.
+/// The dead letters of one service in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// The name of the service or schedule.
+    /// The name of the service.
     pub name: String,
     pub count: u64,
     /// Dead letters that the limit has dropped so far.
@@ -21,8 +22,25 @@ pub struct Fault {
     pub since: Option<Time>,
     /// The message of one failure.
     pub message: String,
+}
+
+/// A schedule that fails, or whose unfinished run may keep further ones from starting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScheduleFault {
+    pub name: String,
+    pub service: String,
+    pub handler: String,
+    /// The schedule expression.
+    pub spec: String,
     /// Whether a program has declared the schedule.
     pub was_declared: bool,
+    /// The number of runs that have ever failed.
+    pub failed: u64,
+    /// The message of the latest run, if that has failed.
+    pub failure: Option<String>,
+    pub failing_since: Option<Time>,
+    /// The time since which all due runs are skipped.
+    pub blocked_since: Option<Time>,
 }
 
 /// Faults, and the encoded key of the last row if more may follow.
@@ -46,14 +64,7 @@ pub fn letter_faults(view: &dyn RawView, last: Option<&[u8]>) -> Result<FaultPag
                 has_budget = inputs.take(letter.input.len());
                 let message = letter.failure.unwrap_or_default().message;
                 let since = Some(time(letter.failed_at));
-                found.push(Fault {
-                    name,
-                    count: bounds.count,
-                    dropped: bounds.dropped,
-                    since,
-                    message,
-                    was_declared: false,
-                });
+                found.push(Fault { name, count: bounds.count, dropped: bounds.dropped, since, message });
             }
         }
         Ok(if has_budget { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
@@ -61,22 +72,32 @@ pub fn letter_faults(view: &dyn RawView, last: Option<&[u8]>) -> Result<FaultPag
     Ok((found, last))
 }
 
-/// Returns the schedules after the key `last` that have failed since their last success. Omits paused schedules.
+/// Returns the schedules after the key `last` that have failed since their last success, or that skip their runs
+/// while one is unfinished. Omits paused schedules.
 ///
 /// # Errors
 /// [`ReadError`] when the view cannot be read.
-pub fn schedule_faults(view: &dyn RawView, last: Option<&[u8]>) -> Result<FaultPage, ReadError> {
+pub fn schedule_faults(
+    view: &dyn RawView,
+    last: Option<&[u8]>,
+) -> Result<(Vec<ScheduleFault>, Option<RowKey>), ReadError> {
     let (first, to) = Schedules::whole();
     let mut found = Vec::new();
     let last = visit::<Schedules>(view, &last.map_or(first, key_after), &to, &mut Budget::default(), |_, row| {
-        if !row.paused && is_failing(&row) {
-            found.push(Fault {
-                was_declared: row.definition.as_ref().is_some_and(|definition| definition.declared),
-                name: row.definition.unwrap_or_default().name,
-                count: row.failed,
-                dropped: 0,
-                since: (row.failing_since > 0).then(|| time(row.failing_since)),
-                message: row.last_fault,
+        let is_failing = is_failing(&row);
+        let definition = row.definition.unwrap_or_default();
+        let is_blocked = definition.overlap() == Overlap::Skip && !row.active.is_empty();
+        if !row.paused && (is_failing || is_blocked) {
+            found.push(ScheduleFault {
+                name: definition.name,
+                service: definition.service,
+                handler: definition.handler,
+                spec: definition.spec,
+                was_declared: definition.declared,
+                failed: row.failed,
+                failure: is_failing.then_some(row.last_fault),
+                failing_since: (row.failing_since > 0).then(|| time(row.failing_since)),
+                blocked_since: is_blocked.then(|| time(row.last_run_at.max(row.modified_at))),
             });
         }
         Ok(ControlFlow::Continue(()))

@@ -1,6 +1,7 @@
 //! Reads from an invocation's row what keeps it from making progress.
 
 use abide_model::id::Millis;
+use abide_model::protocol::REQUESTED_WAIT_METADATA;
 use abide_model::table::{InvocationRow, Status};
 
 use crate::transaction::passing_obstacle;
@@ -9,7 +10,8 @@ use crate::transaction::passing_obstacle;
 /// invocations gets this far.
 const FAILURES_MIN: u32 = 3;
 
-/// Returns whether an invocation is retried without success, or waits for code that no node has.
+/// Returns whether an invocation is retried without success, or waits for code that no node has. A wait that a step
+/// has asked for is no failure.
 #[must_use]
 pub fn keeps_failing(row: &InvocationRow) -> bool {
     let is_backing_off = match row.status {
@@ -23,9 +25,11 @@ pub fn keeps_failing(row: &InvocationRow) -> bool {
     if row.target.as_ref().is_some_and(|target| target.part.is_some()) {
         return is_backing_off && passing_obstacle(row).is_none();
     }
+    let is_requested = row.last_failure.as_ref().is_some_and(|failure| failure.fact(REQUESTED_WAIT_METADATA).is_some());
     let mut steps = row.retries.iter().flat_map(|retries| &retries.steps);
+    let has_failing_step = steps.any(|step| step.failures >= FAILURES_MIN && !step.is_requested);
     let lacks_code = is_backing_off && row.awaits_code;
-    lacks_code || row.failures >= FAILURES_MIN || steps.any(|step| step.failures >= FAILURES_MIN)
+    lacks_code || has_failing_step || (row.failures >= FAILURES_MIN && !is_requested)
 }
 
 /// Returns the start of an invocation's longest wait for a permit.

@@ -198,7 +198,11 @@ pub(crate) fn queue(
 }
 
 /// Returns the invocation at a mailbox position.
-fn queued(view: &dyn RawView, object: ObjectId, place: MailboxPosition) -> Result<Option<InvocationId>, ReadError> {
+pub(crate) fn queued(
+    view: &dyn RawView,
+    object: ObjectId,
+    place: MailboxPosition,
+) -> Result<Option<InvocationId>, ReadError> {
     let row = match place.class {
         Priority::Normal => view.get::<Mailboxes>(&(object, place.seq))?,
         class => view.get::<Lanes>(&(object, class, place.seq))?,

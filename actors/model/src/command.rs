@@ -563,13 +563,13 @@ impl Outcome {
         matches!(self.kind, Some(OutcomeKind::Failure(_)))
     }
 
-    /// Returns whether this failure is a fault of the program or of its dependencies. A handler's own 4xx only refuses
-    /// its caller, but 408 stands for a timeout.
+    /// Returns whether this failure is a fault of the program or of its dependencies. A 4xx code only refuses the
+    /// caller. That includes 408, with which a flow ends at a timeout that it has set.
     #[inline]
     #[must_use]
     pub fn is_fault(&self) -> bool {
         let Some(OutcomeKind::Failure(failure)) = &self.kind else { return false };
-        !matches!(failure.code, 400..=407 | 409..=499)
+        !matches!(failure.code, 400..=499)
     }
 
     /// Returns whether the invocation counts as cancelled instead of failed.

@@ -212,6 +212,8 @@ pub struct Origin {
     pub created_at: u64,
     /// The start time of a delayed invocation, or 0.
     pub execute_at: u64,
+    /// The time of the first attempt, or 0.
+    pub started_at: u64,
     pub completed_at: u64,
     pub attempt: u32,
     pub one_way: bool,
@@ -237,6 +239,7 @@ impl Origin {
         Self {
             created_at: row.created_at,
             execute_at: row.execute_at,
+            started_at: row.started_at,
             completed_at: now.0,
             attempt: row.attempt,
             one_way: row.one_way,

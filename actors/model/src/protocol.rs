@@ -245,6 +245,8 @@ pub const PLACE_METADATA: &str = "at";
 pub const VALUES_METADATA: &str = "abide.values";
 /// Metadata key for the stack trace of a deployment's attempt. Set only on failed attempts.
 pub const STACK_METADATA: &str = "stacktrace";
+/// Metadata key that marks the failure of a step that has asked for its wait. Set only on failed attempts.
+pub const REQUESTED_WAIT_METADATA: &str = "abide.requested_wait";
 /// The key in the metadata of a deployment's handler or service that declares turns. Its value is `true` or `false`.
 pub const TURN_METADATA: &str = "abide.turn";
 /// The metadata of a native service or handler that holds the option `eager_steps`.

@@ -504,6 +504,8 @@ impl ManifestOptions {
         options.inactivity = duration(self.inactivity_timeout);
         options.abort = duration(self.abort_timeout);
         options.lazy_state = self.enable_lazy_state;
+        // A registration refuses an invalid value.
+        options.overdue_after = self.overdue_after().unwrap_or_default();
         options.metadata = self.metadata.clone().unwrap_or_default();
         options.apply_metadata();
         options

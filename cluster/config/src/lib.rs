@@ -322,6 +322,7 @@ pub struct Limits {
 
 pub const LIST_INDEX: ByteSize = ByteSize::mib(256);
 pub const RECENT_CALLS: ByteSize = ByteSize::mib(4);
+pub const PROBLEM_AFTER: Duration = Duration::from_mins(5);
 pub const HANDLER_THREADS_MAX: u32 = 256;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -352,6 +353,11 @@ pub struct Handlers {
     #[serde(with = "units::duration")]
     #[schemars(with = "String")]
     pub stop_wait: Duration,
+    /// Time for which work may stand still, or a handler only fail, before that is a problem. From 1s to 24h. A
+    /// handler's option `overdue_after` allows its own work more time.
+    #[serde(with = "units::duration")]
+    #[schemars(with = "String")]
+    pub problem_after: Duration,
     /// Code that this node does not run until an operator resumes it: `*`, `Service`, `Service/handler`,
     /// `Service/key/*` or `Service/key/handler`. It needs no quorum.
     pub paused: Vec<String>,
@@ -618,6 +624,7 @@ impl Default for Handlers {
             object_bytes: ByteSize::mib(64),
             stuck_after: Duration::from_secs(60),
             stop_wait: Duration::from_secs(20),
+            problem_after: PROBLEM_AFTER,
             paused: Vec::new(),
             quarantine_keys_max: 3,
         }
@@ -817,6 +824,8 @@ impl Config {
             "must be between 1 and 7",
         );
         check(self.handlers.stop_wait <= Duration::from_hours(1), "handlers.stop_wait", "must be at most 1h");
+        let is_in_range = (Duration::from_secs(1)..=Duration::from_hours(24)).contains(&self.handlers.problem_after);
+        check(is_in_range, "handlers.problem_after", "must be from 1s to 24h");
         check(!self.cluster.leader_patience.is_zero(), "cluster.leader_patience", "must be longer than 0s");
         check(
             self.cluster.join.iter().all(|address| address.contains(':')),

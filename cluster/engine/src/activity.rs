@@ -8,10 +8,13 @@
 
 mod calls;
 mod erased;
+mod habits;
 mod latency;
 mod requests;
+mod saved;
 mod signals;
 mod slots;
+mod streak;
 mod unfinished;
 
 use std::collections::BTreeMap;
@@ -23,15 +26,18 @@ use abide_api::Activity as Document;
 use abide_inspect::RecentCall;
 use abide_model::command::{Form, Outcome, OutcomeKind, Target};
 use abide_model::effect::Origin;
-use abide_model::id::{InvocationId, Millis};
+use abide_model::id::{InvocationId, Millis, PartitionId};
+use abide_model::wording::is_unreadable_argument;
 use abide_partition::ErasedShare;
 use parking_lot::RwLock;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
+use crate::config::PROBLEM_AFTER;
 use calls::{CallLog, Sampler};
 use erased::ErasedBacklog;
+pub(crate) use habits::{Habits, HabitsReport};
 use latency::Latencies;
 pub use requests::RejectedStatus;
 pub(crate) use requests::{RecentRequests, RequestReport};
@@ -39,6 +45,7 @@ use signals::HandlerSignals;
 pub use signals::{DURATION_BUCKETS, UNKNOWN};
 use slots::Timeline;
 pub(crate) use slots::{FINE_MS, HISTORY, SlotCounts, SlotRange};
+pub(crate) use streak::Streak;
 use unfinished::UnfinishedBoard;
 pub(crate) use unfinished::{DriverShare, GROWTH_PERIODS, Unfinished, UnfinishedByHandler, UnfinishedReport};
 
@@ -51,6 +58,8 @@ const REPORT_SLOTS: u64 = 30;
 /// The number of handlers from which handlers without code on this node are no longer added.
 const HANDLERS_SOFT_MAX: usize = 4_096;
 const FAILURE_BYTES_MAX: usize = 300;
+/// A wait of this fraction of `handlers.problem_after` explains the slow calls of its handler.
+const EXPLAINING_WAIT_DIVISOR: u32 = 5;
 
 /// Recent statistics of all handlers of a node. Clones share them.
 #[derive(Clone)]
@@ -64,6 +73,8 @@ pub struct Activity {
     unfinished: Arc<Mutex<UnfinishedBoard>>,
     calls: Arc<CallLog>,
     forgettings: Arc<AtomicU64>,
+    /// The setting `handlers.problem_after`, in ms.
+    patience_ms: Arc<AtomicU64>,
     erased: Arc<ErasedBacklog>,
     pass_time: Arc<PassTime>,
     /// The steady time at which counting began.
@@ -111,6 +122,10 @@ pub struct Recent {
 struct RecentState {
     timeline: Timeline,
     sampler: Sampler,
+    /// Its times are steady.
+    habits: Habits,
+    /// The handler's option `overdue_after`.
+    declared: Option<Duration>,
     last_failure: String,
     last_failure_at: u64,
     last_refusal: String,
@@ -148,6 +163,9 @@ pub(crate) struct HandlerActivity {
     /// Cancelled invocations in each slot.
     #[prost(uint32, repeated, tag = "12")]
     pub(crate) cancelled: Vec<u32>,
+    /// The failures in each slot whose argument did not decode.
+    #[prost(uint32, repeated, tag = "13")]
+    pub(crate) undecoded: Vec<u32>,
 }
 
 /// A node's share of a [`SlotRange`].
@@ -174,6 +192,7 @@ impl Default for Activity {
             unfinished: Arc::default(),
             calls: Arc::default(),
             forgettings: Arc::default(),
+            patience_ms: Arc::new(Millis::of(PROBLEM_AFTER).into()),
             erased: Arc::default(),
             pass_time: Arc::new(PassTime(clock::steady().0.into())),
             started: clock::steady(),
@@ -222,6 +241,12 @@ impl Activity {
         Arc::clone(lock(&self.requests).entry(name.clone()).or_insert_with(|| Arc::new(RecentRequests::new(name))))
     }
 
+    /// Returns the requests of a handler that has admitted some, even if the program no longer has it.
+    pub(crate) fn admitted_requests(&self, service: &str, handler: &str) -> Option<Arc<RecentRequests>> {
+        let requests = lock(&self.requests).get(&HandlerName::new(service, handler)).cloned()?;
+        (requests.habits().admissions.passes > 0).then_some(requests)
+    }
+
     pub(crate) fn report_requests(&self) -> Vec<RequestReport> {
         lock(&self.requests).values().filter_map(|requests| requests.report()).collect()
     }
@@ -232,17 +257,37 @@ impl Activity {
         let mut board = lock(&self.unfinished);
         let now = clock::now();
         let mut unknown = Unfinished::default();
-        for (name, counts) in board.publish(driver, share, clock::steady()) {
-            match self.of_bound(&name.service, &name.handler) {
-                Some(recent) => recent.signals().set(counts.gauges(now)),
-                None => unknown.add(&counts),
+        for (name, counts) in board.publish(driver, share, clock::steady(), self.patience_ms()) {
+            let Some(recent) = self.of_bound(&name.service, &name.handler) else {
+                unknown.add(&counts);
+                continue;
+            };
+            let gauges = counts.gauges(now);
+            // The judgement of its queue decides whether that is a problem.
+            if Millis::of(gauges.longest_wait * EXPLAINING_WAIT_DIVISOR) > self.patience_ms() {
+                lock(&recent.state).habits.pace.length = 0;
             }
+            recent.signals().set(gauges);
         }
         self.unknown.set(unknown.gauges(now));
     }
 
     pub(crate) fn report_unfinished(&self) -> Vec<UnfinishedReport> {
-        lock(&self.unfinished).report(clock::steady())
+        lock(&self.unfinished).report(clock::steady(), self.patience_ms())
+    }
+
+    /// Returns whether the counts of [`Self::report_unfinished`] include all of `partition`.
+    pub(crate) fn has_counted(&self, partition: PartitionId) -> bool {
+        lock(&self.unfinished).has_counted(partition)
+    }
+
+    /// Applies the setting `handlers.problem_after`.
+    pub fn set_patience(&self, patience: Duration) {
+        self.patience_ms.store(Millis::of(patience), Ordering::Relaxed);
+    }
+
+    pub(crate) fn patience_ms(&self) -> u64 {
+        self.patience_ms.load(Ordering::Relaxed)
     }
 
     pub(crate) fn begin_pass(&self) {
@@ -312,6 +357,7 @@ impl Activity {
                 cancelled: slots.iter().map(|slot| narrow(slot.cancelled)).collect(),
                 failed: slots.iter().map(|slot| narrow(slot.failed)).collect(),
                 faulted: slots.iter().map(|slot| narrow(slot.faults())).collect(),
+                undecoded: slots.iter().map(|slot| narrow(slot.undecoded)).collect(),
                 failed_attempts: slots.iter().map(|slot| narrow(slot.failed_attempts)).collect(),
                 latencies: SlotCounts::sum(&slots).latencies.by_class(),
                 last_failure: state.last_failure.clone(),
@@ -339,6 +385,10 @@ impl Recent {
         self.signals.get().unwrap_or(&self.unknown)
     }
 
+    pub(crate) fn declare(&self, overdue_after: Option<Duration>) {
+        lock(&self.state).declared = overdue_after;
+    }
+
     pub(crate) fn attempt_failed(&self) {
         self.signals().failed_attempts.increment(1);
         lock(&self.state).timeline.slot(self.pass_time.get()).failed_attempts += 1;
@@ -353,10 +403,12 @@ impl Recent {
         let is_turn = target.form() == Form::Turn;
         let has_client = !origin.one_way && origin.invoked_by.is_empty() && origin.schedule.is_empty();
         let is_measured = !(origin.withdrawn || (is_turn && has_client));
-        let ms = origin.completed_at.saturating_sub(origin.created_at.max(origin.execute_at));
+        let due = origin.created_at.max(origin.execute_at);
+        let ms = origin.completed_at.saturating_sub(due);
+        let queued = Duration::from_millis(origin.started_at.saturating_sub(due));
         // Equal times mean less than a millisecond.
         let latency = is_measured.then(|| Duration::from_millis(ms).max(Duration::from_micros(500)));
-        if self.count(outcome, latency, is_turn && !origin.withdrawn) {
+        if self.count(outcome, latency, queued, is_turn && !origin.withdrawn) {
             self.calls.add(target, outcome.is_failure(), RecentCall::new(id, target, outcome, origin));
         }
     }
@@ -369,7 +421,7 @@ impl Recent {
         outcome: &Outcome,
         origin: impl FnOnce() -> Origin,
     ) {
-        if self.count(outcome, None, true) {
+        if self.count(outcome, None, Duration::ZERO, true) {
             self.calls.add(target, outcome.is_failure(), RecentCall::new(id, target, outcome, &origin()));
         }
     }
@@ -377,12 +429,15 @@ impl Recent {
     /// Counts a read of a deployment. It keeps neither the call nor its failure, because the key may have been erased
     /// while the read ran.
     pub(crate) fn count_read(&self, outcome: &Outcome) {
-        self.count_outcome(lock(&self.state).timeline.slot(self.pass_time.get()), outcome);
+        self.count_outcome(&mut lock(&self.state), outcome, self.pass_time.get());
     }
 
     /// Records the time that a client waited for a turn.
     pub fn answered(&self, took: Duration) {
-        self.record_duration(lock(&self.state).timeline.slot(self.pass_time.get()), took);
+        let now = self.pass_time.get();
+        let state = &mut *lock(&self.state);
+        self.record_duration(state.timeline.slot(now), took);
+        state.habits.record_duration(took, state.declared, now);
     }
 
     fn record_duration(&self, slot: &mut SlotCounts, took: Duration) {
@@ -390,31 +445,41 @@ impl Recent {
         self.signals().duration.record(took.as_secs_f64());
     }
 
-    fn count_outcome(&self, slot: &mut SlotCounts, outcome: &Outcome) {
+    fn count_outcome(&self, state: &mut RecentState, outcome: &Outcome, now: Millis) {
+        let slot = state.timeline.slot(now);
         slot.ended += 1;
-        if !outcome.is_failure() {
-            return;
-        }
+        let Some(OutcomeKind::Failure(failure)) = &outcome.kind else { return state.habits.outcomes.pass(now) };
         if outcome.is_cancellation() {
             slot.cancelled += 1;
             return;
         }
+
         slot.failed += 1;
+        state.habits.outcomes.miss(now, outcome.is_fault());
         if outcome.is_fault() {
             self.signals().faults.increment(1);
         } else {
             slot.refused += 1;
         }
+        if is_unreadable_argument(failure) {
+            slot.undecoded += 1;
+            self.signals().undecoded.increment(1);
+        }
     }
 
-    /// Returns whether to record the call.
-    fn count(&self, outcome: &Outcome, latency: Option<Duration>, is_recordable: bool) -> bool {
+    /// Returns whether to record the call. `queued` is the part of `latency` before the first attempt.
+    fn count(&self, outcome: &Outcome, latency: Option<Duration>, queued: Duration, is_recordable: bool) -> bool {
         let now = self.pass_time.get();
         let state = &mut *lock(&self.state);
-        let slot = state.timeline.slot(now);
-        self.count_outcome(slot, outcome);
+        self.count_outcome(state, outcome, now);
         if let Some(latency) = latency {
-            self.record_duration(slot, latency);
+            self.record_duration(state.timeline.slot(now), latency);
+            // A quick refusal or a late cancellation says nothing about the time of the work.
+            if !outcome.is_failure() {
+                // A long batch on one key would otherwise excuse a holder that hangs on another.
+                let took = if state.declared.is_some() { latency } else { latency.saturating_sub(queued) };
+                state.habits.record_duration(took, state.declared, now);
+            }
         }
         if let Some(OutcomeKind::Failure(failure)) = &outcome.kind
             && !outcome.is_cancellation()
@@ -439,6 +504,7 @@ impl HandlerActivity {
             all.iter_mut().zip(more).for_each(|(all, more)| *all = all.saturating_add(*more));
         };
         sum(&mut self.faulted, &other.faulted);
+        sum(&mut self.undecoded, &other.undecoded);
         sum(&mut self.failed_attempts, &other.failed_attempts);
         sum(&mut self.ended, &other.ended);
         sum(&mut self.cancelled, &other.cancelled);
@@ -491,15 +557,15 @@ mod tests {
     }
 
     #[test]
-    fn faults_exclude_refusals_and_cancellations_but_include_timeouts() {
+    fn faults_exclude_refusals_timeouts_and_cancellations() {
         let activity = Activity::default();
         for (code, message) in [(500, "broken"), (408, "timed out"), (422, "no funds"), (409, "cancelled")] {
             end(&activity, "h", &Outcome::failure(Failure::new(code, message)), &Origin::default());
         }
         let report = activity.report().remove(0);
         let sum = |slots: &[u32]| slots.iter().sum::<u32>();
-        assert_eq!([sum(&report.ended), sum(&report.failed), sum(&report.faulted)], [4, 3, 2]);
-        assert_eq!(report.last_failure, "timed out");
+        assert_eq!([sum(&report.ended), sum(&report.failed), sum(&report.faulted)], [4, 3, 1]);
+        assert_eq!(report.last_failure, "broken");
         assert_eq!(sum(&report.cancelled), 1);
 
         let later = clock::wall().plus(FINE_MS);

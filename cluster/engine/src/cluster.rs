@@ -21,6 +21,7 @@ mod reachability;
 mod ready;
 mod space;
 mod statuses;
+mod symptoms;
 mod unsaved_erasures;
 mod watched;
 pub mod wire;
@@ -52,6 +53,7 @@ pub use reachability::{Claim, Unreached};
 pub use ready::{Availability, NotReady, ReadyScope};
 pub use space::DiskSpace;
 pub use statuses::{LastStatus, SILENCE_MAX};
+pub use symptoms::Symptom;
 use wire::{BackupStatus, FullStatus, SavedStatus};
 
 pub trait FrameSender: Send + Sync {
@@ -127,6 +129,7 @@ struct ClusterInner {
     watched: WatchedObjects,
     names: names::OwnNames,
     space: space::SpaceState,
+    symptoms: symptoms::Episodes,
     leader_reports: ready::LeaderReports,
     lifecycle: lifecycle::Lifecycle,
     links: links::Links,
@@ -193,6 +196,7 @@ impl Cluster {
             watched: WatchedObjects::default(),
             names: names::OwnNames::default(),
             space: space::SpaceState::default(),
+            symptoms: symptoms::Episodes::default(),
             leader_reports: ready::LeaderReports::default(),
             lifecycle: lifecycle::Lifecycle::default(),
             links: links::Links::new(),

@@ -13,6 +13,7 @@ mod inventory;
 mod listener;
 mod process;
 mod recorder;
+mod route;
 mod subscription;
 
 use std::time::Duration;
@@ -25,10 +26,11 @@ pub use archive::{ArchiveMetrics, BackupAges};
 pub(crate) use driver::read_counter;
 pub use driver::{Completions, DriverMetrics};
 pub(crate) use flows::FlowTimes;
-pub use inventory::{INVENTORY, MetricDoc, MetricKind, inventory_table};
+pub use inventory::{INVENTORY, MetricDoc, MetricKind, PROBLEM_AGE, inventory_table};
 pub use listener::{HandlerMetrics, InFlight, ListenerMetrics, Rejection, Rejections, UNKNOWN};
-pub use process::count_dropped_log_line;
+pub use process::{count_dropped_log_line, open_files_share};
 pub use recorder::{RecorderError, install_with, recorder, render};
+pub use route::{OTHER_ROUTE, RouteMetrics};
 pub use subscription::SubscriptionMetrics;
 
 /// Bounds of the batch size histograms, in commands.
@@ -47,19 +49,6 @@ pub fn set_version(version: &'static str, release: Option<&str>) {
 /// Records the duration of a startup step.
 pub fn started(step: &'static str, took: Duration) {
     metrics::gauge!("abide_start_seconds", "step" => step).set(took.as_secs_f64());
-}
-
-/// Sets the number of deadlocks that this node's last search has found.
-pub(crate) fn set_deadlocks(count: usize) {
-    metrics::gauge!("abide_deadlocks").set(count as f64);
-}
-
-pub(crate) fn set_overdue_turns(count: usize) {
-    metrics::gauge!("abide_prepared_turns_overdue").set(count as f64);
-}
-
-pub(crate) fn set_duplicates(values: u64) {
-    metrics::gauge!("abide_unique_duplicates").set(values as f64);
 }
 
 /// Folds samples into the histograms until `stop` is requested. Without it their memory grows between two scrapes.

@@ -16,6 +16,7 @@ mod remove;
 mod render;
 pub(super) mod rollout;
 mod settings;
+mod symptoms;
 mod text;
 mod view;
 

@@ -28,6 +28,7 @@ mod invoke;
 mod letters;
 mod metadata;
 mod node;
+mod onsets;
 mod orders;
 mod query;
 mod request;

@@ -1,13 +1,13 @@
 //! The health, version, metrics and activity of the responding node.
 
 use std::cmp::Reverse;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use abide_api::{Now, ProblemKind, ProblemRow, Version, VersionFeatures};
+use abide_api::{Now, Time, Version, VersionFeatures};
 use abide_engine::clock;
 use abide_engine::cluster::{ReadyScope, observe_cluster};
-use abide_engine::engine::Engine;
+use abide_engine::engine::{Engine, Overview};
 use abide_engine::health::{Health, Phase};
 use abide_engine::metrics::render;
 use abide_model::error::NO_LEADER;
@@ -22,29 +22,44 @@ use tokio::time::Instant;
 
 use super::answer::{self, AdminError};
 use super::cluster::{problems, rollout};
+use super::onsets::Onsets;
 use super::request::Parameters;
 use super::subscriptions;
 
 /// The time for which the `/now` response is cached.
 const NOW_TIME: Duration = Duration::from_secs(1);
-/// The longest gap between two `/now` responses across which a problem counts as the same.
-const CONTINUITY_MAX: Duration = Duration::from_secs(30);
+/// The time for which a scrape waits for a new list of problems. After it, the scrape gets the previous list.
+const SCRAPE_WAIT: Duration = Duration::from_millis(500);
+/// Scrapes reuse a list for this many times the duration of its search, so that they take little of a busy cluster.
+const SCRAPE_PAUSE_FACTOR: u32 = 10;
+/// A longer pause would delay an alert beyond ten minutes.
+const SCRAPE_PAUSE_MAX: Duration = Duration::from_mins(2);
+
+/// The result of a search for problems, without those that the node knows from memory.
+struct Survey {
+    now: Now,
+    ended: Instant,
+    took: Duration,
+}
 
 struct LocalNode {
     engine: Engine,
     ingress_url: String,
     metrics: PrometheusHandle,
     health: Health,
-    /// The cached `/now` response and its time.
-    now: Arc<Mutex<Option<(Instant, Now)>>>,
+    survey: Arc<Mutex<Option<Survey>>>,
+    onsets: std::sync::Mutex<Onsets>,
 }
 
 impl LocalNode {
-    /// Completes a cached report with the current holds and slow calls.
-    fn report(&self, mut now: Now) -> Response {
+    /// Completes a survey with the current problems of the cluster, holds and slow calls, and with the onsets.
+    fn report(&self, mut now: Now) -> Now {
+        now.problems.splice(..0, problems::rows(self.engine.cluster()));
         self.engine.overview().add_faulty_code(&mut now);
+        self.onsets.lock().unwrap_or_else(PoisonError::into_inner).update(&mut now);
+        Overview::hide_repeats(&mut now);
         now.problems.sort_by_key(|row| (row.severity, row.kind, Reverse(row.count)));
-        answer::json(&now)
+        now
     }
 
     /// Returns the reason why requests to this node would fail.
@@ -65,7 +80,14 @@ pub(super) fn router(engine: Engine, ingress_url: String, metrics: PrometheusHan
         .route("/version", get(version))
         .route("/openapi", get(openapi))
         .route("/now", get(now))
-        .with_state(Arc::new(LocalNode { engine, ingress_url, metrics, health, now: Arc::default() }))
+        .with_state(Arc::new(LocalNode {
+            engine,
+            ingress_url,
+            metrics,
+            health,
+            survey: Arc::default(),
+            onsets: Default::default(),
+        }))
 }
 
 async fn health(State(node): State<Arc<LocalNode>>) -> Response {
@@ -86,8 +108,18 @@ async fn ready(State(node): State<Arc<LocalNode>>, parameters: Parameters) -> Re
 
 async fn metrics(State(node): State<Arc<LocalNode>>) -> Response {
     observe_cluster(node.engine.cluster(), node.engine.partitions(), node.not_ready(ReadyScope::All).is_none());
+    // A search in progress updates the list when it ends.
+    if let Ok(last) = Arc::clone(&node.survey).try_lock_owned() {
+        let pause = |last: &Survey| (last.took * SCRAPE_PAUSE_FACTOR).clamp(NOW_TIME, SCRAPE_PAUSE_MAX);
+        if let Some(recent) = last.as_ref().filter(|last| last.ended.elapsed() < pause(last)) {
+            node.report(Now { at: Time(clock::now()), ..recent.now.clone() });
+        } else {
+            let _ = tokio::time::timeout(SCRAPE_WAIT, tokio::spawn(refresh(Arc::clone(&node), last))).await;
+        }
+    }
+    let problems = node.onsets.lock().unwrap_or_else(PoisonError::into_inner).render(Time(clock::now()));
     let content_type = [(axum::http::header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    (content_type, render(&node.metrics)).into_response()
+    (content_type, render(&node.metrics) + &problems).into_response()
 }
 
 async fn version(State(node): State<Arc<LocalNode>>) -> Response {
@@ -106,37 +138,26 @@ async fn openapi() -> Response {
 
 /// Returns counts that are less than a second old. Concurrent requests share one computation.
 async fn now(State(node): State<Arc<LocalNode>>) -> Response {
-    let last = Arc::clone(&node.now).lock_owned().await;
-    if let Some((counted, now)) = &*last
-        && counted.elapsed() < NOW_TIME
+    let last = Arc::clone(&node.survey).lock_owned().await;
+    if let Some(Survey { now, ended, .. }) = &*last
+        && ended.elapsed() < NOW_TIME
         && now.not_ready == node.not_ready(ReadyScope::All)
     {
-        return node.report(now.clone());
+        return answer::json(&node.report(now.clone()));
     }
     // The task fills the cache even if this client stops waiting, so that its next request need not start again.
-    tokio::spawn(refresh(node, last)).await.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
+    match tokio::spawn(refresh(node, last)).await {
+        Ok(now) => answer::json(&now),
+        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    }
 }
 
-async fn refresh(node: Arc<LocalNode>, mut last: OwnedMutexGuard<Option<(Instant, Now)>>) -> Response {
+async fn refresh(node: Arc<LocalNode>, mut last: OwnedMutexGuard<Option<Survey>>) -> Now {
+    let begun = Instant::now();
     let (mut now, unread) = tokio::join!(node.engine.overview().stored_work(), subscriptions::problems(&node.engine));
     now.problems.extend(unread);
     now.not_ready = node.not_ready(ReadyScope::All);
-    now.problems.splice(..0, problems::rows(node.engine.cluster()));
     now.rollout = rollout::current(node.engine.cluster());
-    if let Some((_, before)) = last.as_ref().filter(|(counted, _)| counted.elapsed() < CONTINUITY_MAX) {
-        keep_since(&mut now.problems, &before.problems);
-    }
-    let response = node.report(now.clone());
-    *last = Some((Instant::now(), now));
-    response
-}
-
-/// Keeps the start of lasting problems. Failure rates come from a sliding window and retries from a sample, so their
-/// start moves.
-fn keep_since(rows: &mut [ProblemRow], before: &[ProblemRow]) {
-    for row in rows.iter_mut().filter(|row| matches!(row.kind, ProblemKind::FailureRate | ProblemKind::Failing)) {
-        if let Some(known) = before.iter().find(|known| known.kind == row.kind && known.filter == row.filter) {
-            row.since = row.since.min(known.since);
-        }
-    }
+    *last = Some(Survey { now: now.clone(), ended: Instant::now(), took: begun.elapsed() });
+    node.report(now)
 }

@@ -12,7 +12,7 @@
 //! | `access`, `directory`, `visitor` | decide who may call a handler; clients see only public handlers and their invocations |
 //! | `answer`, `error`, `trace` | build the response and its span |
 //! | `refusal_log` | the warnings about refused origins |
-//! | `router` | a program's own routes on the same port |
+//! | `router`, `route_signals` | a program's own routes on the same port, and their metrics |
 //! | `verified` | the check of tokens for those routes |
 
 mod access;
@@ -33,6 +33,7 @@ mod request;
 mod result;
 mod retention;
 mod route;
+mod route_signals;
 mod router;
 mod signal;
 mod stream;
@@ -345,7 +346,7 @@ impl IngressState {
                     self.rejections.count(rejection);
                 }
                 let answer = answer::error(&error);
-                observed.reject(&directory, &head, answer.status(), &error);
+                observed.reject(&directory, self.engine.driver().activity(), &head, answer.status(), &error);
                 answer
             }
         };

@@ -10,6 +10,7 @@ mod job;
 mod letters;
 mod now;
 mod objects;
+mod runbooks;
 mod schedules;
 mod service;
 mod services;
@@ -58,6 +59,7 @@ pub(crate) async fn render(visit: &Visit) -> PageContent {
         ["services"] => services::page(visit).await,
         ["services", name] => service::page(visit, name).await,
         ["cluster"] => cluster::page(visit).await,
+        ["runbooks"] => Ok(runbooks::page()),
         ["sql"] => Ok(sql::page(visit).await),
         ["audit"] => audit::page(visit).await,
         _ => Err(ApiError::new(StatusCode::NOT_FOUND, "There is no page at this address.")),

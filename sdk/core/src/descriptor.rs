@@ -107,6 +107,8 @@ pub struct Options {
     pub anonymous_indexes: Vec<String>,
     /// Whether a step may start before the results of earlier steps commit. Off by default.
     pub eager_steps: Option<bool>,
+    /// The time that an invocation may take from its due time to its end. Longer work is reported, but continues.
+    pub overdue_after: Option<Duration>,
     /// Whether the handler returns a [`crate::LogPage`], which clients can follow. Handlers only.
     pub stream: bool,
     /// Present if clients can [join](crate::client::PresenceRequest::join) the handler. Native reads of objects only.
@@ -149,6 +151,7 @@ impl Options {
             anonymous: self.anonymous,
             anonymous_indexes: self.anonymous_indexes.clone(),
             eager_steps: self.eager_steps.or(wider.eager_steps),
+            overdue_after: self.overdue_after.or(wider.overdue_after),
             stream: self.stream,
             presence: self.presence.clone(),
             later_names: self.later_names.clone(),

@@ -116,7 +116,8 @@ impl StepError {
     /// hours.
     ///
     /// The failure counts as an attempt, and the retry policy's delay applies if it is longer. The wait survives
-    /// restarts. A cancellation or a [`Flow::timeout`](crate::Flow::timeout) around the step ends it early.
+    /// restarts. A cancellation or a [`Flow::timeout`](crate::Flow::timeout) around the step ends it early. Unlike
+    /// other retries, it raises no alert, so a step can poll this way.
     #[must_use]
     pub fn retry_in(delay: Duration, message: impl fmt::Display) -> Self {
         Self::with_wait(Some(RetryAfter::Delay(delay)), message)

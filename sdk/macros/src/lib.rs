@@ -72,6 +72,7 @@ use proc_macro::TokenStream;
 /// | `authorize = path` | a `fn(&Self, &AccessRequest) -> bool` that decides on every request from outside; refused callers get 403 |
 /// | `concurrency = 10` | maximum concurrent attempts of flows per node; `Limit` holds for the whole cluster |
 /// | `eager_steps = true` | a step starts before earlier results commit, so a crash may repeat up to 16 consecutive steps |
+/// | `overdue_after = "10m"` | the time that an invocation may take; longer work is reported as a problem, but continues |
 /// | `rate = "100/s"`, `key_rate = "5/s"` | maximum request rate per node, in total and per key |
 ///
 /// # Indexes

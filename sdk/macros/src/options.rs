@@ -27,6 +27,7 @@ const RUN_OPTIONS: &[(&str, &str, ValueParser)] = &[
     ("authorize", " = Self::allows", path),
     ("concurrency", " = 10", |meta| concurrency(&meta.value()?.parse()?)),
     ("eager_steps", " = true", boolean),
+    ("overdue_after", r#" = "10m""#, duration_of),
     ("rate", r#" = "100/s""#, |meta| rate(&meta.value()?.parse()?)),
     ("key_rate", r#" = "5/s""#, |meta| rate(&meta.value()?.parse()?)),
 ];

@@ -194,9 +194,10 @@ async fn metrics_match_their_documentation() {
             assert_eq!(&found, labels, "{sample}");
         }
     }
-    // These metrics require peers, certificates, a snapshot location, a subscription or a limit that is in use.
+    // These metrics require peers, certificates, a snapshot location, a subscription, routes or a limit that is in use.
     let elsewhere = [
         "abide_peer_",
+        "abide_route_",
         "abide_subscription_",
         "abide_certificate_",
         "abide_snapshot",
@@ -222,9 +223,9 @@ async fn counters_are_exported_before_first_event() {
     let is_there =
         |name: &str| page.lines().any(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])));
     let counters = table().into_iter().filter(|row| row[1] == "counter");
-    // Peers and subscriptions are unknown at startup.
+    // Peers, subscriptions and routes are unknown at startup.
     let missing: Vec<_> = counters
-        .filter(|row| !row[2].split(", ").any(|label| label == "peer" || label == "subscription"))
+        .filter(|row| !row[2].split(", ").any(|label| ["peer", "subscription", "route"].contains(&label)))
         .map(|row| row[0].trim_matches('`').to_owned())
         // This estimate has a series only for the handlers and activities that were sampled.
         .filter(|name| name != "abide_flow_seconds_total")

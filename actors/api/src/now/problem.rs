@@ -12,6 +12,12 @@ pub struct ProblemRow {
     pub kind: ProblemKind,
     /// The severity. A note is not a failure.
     pub severity: Severity,
+    /// A word that divides the kind, such as `key` for a backlog or `node-away` for the cluster. Alerts select by it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+    /// The affected node or subscription, if there is only one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
     /// The affected handler, object, service, schedule, nodes or partitions.
     pub name: String,
     /// The cause, with times in UTC.
@@ -27,9 +33,12 @@ pub struct ProblemRow {
     /// The affected service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
-    /// The affected handler.
+    /// The affected handler, or the method and pattern of a route.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub handler: Option<String>,
+    /// The affected handlers of the service, if there are several.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub handlers: Vec<String>,
     /// A filter for `GET /invocations`. For held keys and mailboxes, it finds waiting invocations.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
@@ -63,11 +72,11 @@ pub enum ProblemKind {
     Paused,
     /// No node has the version of the code that invocations need. Counts invocations.
     Version,
-    /// Many recent calls of a handler have ended with a fault. Counts faults.
+    /// Many recent calls of a handler have ended with a fault, or it only fails. Counts failures.
     FailureRate,
     /// Attempts fail and are retried. Counts invocations.
     Failing,
-    /// A schedule's latest run has failed. Counts its failed runs.
+    /// A schedule's latest run has failed, or it keeps skipping runs. Counts its failed runs.
     Schedule,
     /// A service has dead letters. Counts letters.
     DeadLetters,
@@ -103,8 +112,12 @@ pub enum ProblemKind {
     CutOff,
     /// Invocations of a handler have waited for a key, a slot or a permit. Counts invocations.
     Backlog,
-    /// The ingress has rejected many recent requests with 401, 429 or 503. Counts requests.
+    /// The ingress has rejected many recent requests of a handler, or all of them. Counts requests.
     Rejected,
+    /// Invocations take longer than their handler declares or usually needs, or none ends any more. Counts nothing.
+    Overdue,
+    /// Many recent requests to a route of the program have failed, or all of them. Counts requests.
+    Route,
     /// A kind of a later build.
     #[default]
     #[serde(other)]
@@ -115,8 +128,7 @@ impl ProblemRow {
     /// Returns the unit of [`Self::count`], unless the problem counts nothing or its count is unknown.
     #[must_use]
     pub fn counted_unit(&self) -> Option<&'static str> {
-        let is_unknown = self.kind == ProblemKind::CutOff && self.count == 0;
-        self.kind.unit().filter(|_| !is_unknown)
+        self.kind.unit().filter(|_| self.count > 0)
     }
 }
 
@@ -134,7 +146,10 @@ impl ProblemKind {
             Self::Failing | Self::Version => "ops/manual/src/operate/alerts.md#abideinvocationsretrying",
             Self::FailureRate => "ops/manual/src/operate/alerts.md#abidehandlerfailing",
             Self::Held => "ops/manual/src/operate/troubleshooting.md#an-invocation-is-stuck",
-            Self::Schedule | Self::StaleSchedule => "ops/manual/src/guides/schedules.md",
+            Self::Schedule => "ops/manual/src/operate/alerts.md#abideschedulefailing",
+            Self::StaleSchedule => "ops/manual/src/guides/schedules.md",
+            Self::Overdue => "ops/manual/src/operate/alerts.md#abidehandleroverdue",
+            Self::Route => "ops/manual/src/operate/alerts.md#abideroutefailing",
             Self::DeadLetters => "ops/manual/src/operate/alerts.md#abidedeadletters",
             Self::Silent => "ops/manual/src/operate/alerts.md#abidestepsilent",
             Self::Backlog => "ops/manual/src/operate/alerts.md#abidequeuegrowing",
@@ -156,6 +171,12 @@ impl ProblemKind {
         }
     }
 
+    /// Returns the anchor of [`Self::manual_page`] among the runbooks of the alerts, if it is one of them.
+    #[must_use]
+    pub fn runbook(self) -> Option<&'static str> {
+        self.manual_page().strip_prefix("ops/manual/src/operate/alerts.md#")
+    }
+
     /// Returns the singular noun for the items that [`ProblemRow::count`] counts, if there is one.
     #[must_use]
     pub const fn unit(self) -> Option<&'static str> {
@@ -165,7 +186,7 @@ impl ProblemKind {
             Self::Duplicates => Some("value"),
             Self::CutOff => Some("step"),
             Self::Subscription => Some("unread record"),
-            Self::ClosedLimit | Self::Rejected => Some("request"),
+            Self::ClosedLimit | Self::Rejected | Self::Route => Some("request"),
             Self::Erasure => Some("erasure"),
             Self::StateWithoutCode => Some("object"),
             Self::FailureRate => Some("failure"),
@@ -178,6 +199,7 @@ impl ProblemKind {
             | Self::StaleSchedule
             | Self::Index
             | Self::Projection
+            | Self::Overdue
             | Self::Unknown => None,
         }
     }

@@ -29,7 +29,9 @@ use crate::history;
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::index::unique;
 use crate::rule::key_wait::Release;
-use crate::rule::{accept, cancel_outcome, complete, erasure, named_timer, notify, removal, signal, start, trace};
+use crate::rule::{
+    accept, cancel_outcome, complete, erasure, named_timer, notify, removal, retries, signal, start, trace,
+};
 use crate::txn::Txn;
 
 /// The attempt whose append is being applied.
@@ -208,7 +210,8 @@ fn step(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, message: FlowMessage)
     match raw.code {
         Code::PROPOSE_RUN_COMPLETION => return plain::run_completion(txn, attempt, &raw),
         Code::STEP_FAILED if txn.has_level(history::STEP_RETRIES) => {
-            let Ok(step) = raw.decode() else { return Ok(Err(Violation::new("a StepFailed does not decode"))) };
+            let Ok(mut step) = raw.decode() else { return Ok(Err(Violation::new("a StepFailed does not decode"))) };
+            retries::fit_level(txn, &mut step);
             attempt.row.retries.get_or_insert_default().insert(step);
             start::report_failure(txn, attempt.id, &attempt.row);
             return Ok(Ok(AppendStep::Continue));

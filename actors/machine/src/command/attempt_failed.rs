@@ -155,7 +155,9 @@ fn record(
         && txn.has_level(history::STEP_RETRIES)
         && accept::can_listen(row)
     {
-        row.retries = Some(retries.clone());
+        for step in &mut row.retries.insert(retries.clone()).steps {
+            retries::fit_level(txn, step);
+        }
         if failed.uncounted {
             // The flow only returns to its wait. Its progress in this attempt may have reset the count.
             row.failures = retries.steps.iter().map(|step| step.failures).fold(row.failures, u32::max);

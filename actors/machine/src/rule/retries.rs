@@ -4,8 +4,9 @@
 //! other operations start it as they start a suspended flow. That attempt runs only the steps that are due.
 
 use abide_model::id::{InvocationId, Millis};
+use abide_model::level;
 use abide_model::protocol::Notification;
-use abide_model::retries::RetryWake;
+use abide_model::retries::{RetryWake, StepRetry};
 use abide_model::table::{Awaiting, InvocationRow, Journals, Status, TimerKey, Timers};
 use abide_model::view::ReadError;
 
@@ -35,6 +36,11 @@ pub(crate) fn has_arrived(
         }
     }
     Ok(false)
+}
+
+/// Removes the fields that a replica of the previous release would not store.
+pub(crate) fn fit_level(txn: &Txn<'_>, step: &mut StepRetry) {
+    step.is_requested &= txn.has_level(level::REQUESTED_WAITS);
 }
 
 /// Starts a stopped flow before its retry is due.

@@ -1,13 +1,17 @@
 //! Refuses misspelled options in the metadata, because an ignored `abide.require` would leave a handler open.
 
+use std::time::Duration;
+
+use abide_api::input::{self, TimeError};
 use abide_model::protocol::TURN_METADATA;
 use abide_model::protocol::caller::REQUIRE_METADATA;
 
 use super::{ManifestError, ManifestOptions, invalid};
 use crate::WATCH_METADATA;
 
+const OVERDUE_METADATA: &str = "abide.overdue_after";
 /// The metadata with which a deployment sets options of Abide.
-const OPTIONS: &[&str] = &[REQUIRE_METADATA, TURN_METADATA, WATCH_METADATA];
+const OPTIONS: &[&str] = &[OVERDUE_METADATA, REQUIRE_METADATA, TURN_METADATA, WATCH_METADATA];
 /// Maximum number of wrong letters in a name that still counts as [`REQUIRE_METADATA`].
 const TYPOS_MAX: usize = 2;
 
@@ -24,6 +28,11 @@ fn is_meant_as_option(name: &str) -> bool {
 }
 
 impl ManifestOptions {
+    pub(super) fn overdue_after(&self) -> Result<Option<Duration>, TimeError> {
+        let text = self.metadata.as_ref().and_then(|metadata| metadata.get(OVERDUE_METADATA));
+        text.map(|text| input::duration(text)).transpose()
+    }
+
     /// `owner` is the service or handler that has these options.
     pub(super) fn check_metadata(&self, owner: &str) -> Result<(), ManifestError> {
         for (name, _) in self.metadata.iter().flatten() {
@@ -33,7 +42,10 @@ impl ManifestOptions {
                 return Err(invalid(owner, reason));
             }
         }
-        Ok(())
+        match self.overdue_after() {
+            Ok(_) => Ok(()),
+            Err(error) => Err(invalid(owner, format!("its metadata `{OVERDUE_METADATA}` is invalid: {error}"))),
+        }
     }
 }
 
@@ -51,6 +63,14 @@ mod tests {
         });
         // A stored manifest must still parse.
         Manifest::parse(manifest.to_string().as_bytes()).unwrap().check_terms().is_err()
+    }
+
+    #[test]
+    fn overdue_after_needs_a_duration() {
+        let options = |text| serde_json::from_value(json!({ "metadata": { "abide.overdue_after": text } })).unwrap();
+        let declared: super::ManifestOptions = options("20m");
+        assert_eq!(declared.options(&declared).overdue_after, Some(std::time::Duration::from_mins(20)));
+        assert!(options("20").check_metadata("Invoices").is_err());
     }
 
     #[test]

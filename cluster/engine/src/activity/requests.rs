@@ -1,37 +1,57 @@
-//! The share of a handler's recent requests that the node itself has rejected. They never become invocations.
+//! The recent requests of a handler that the node itself has rejected, and so never became invocations. A route of the
+//! program has no invocations, so all its failures count here.
 
 use std::sync::{Mutex, OnceLock};
 
+use abide_model::id::Millis;
 use metrics::{Counter, counter};
 use prost::Message;
 
 use super::slots::FINE_MS;
-use super::{FAILURE_BYTES_MAX, HandlerName, UNKNOWN, lock};
+use super::{FAILURE_BYTES_MAX, Habits, HandlerName, Streak, UNKNOWN, lock};
 use crate::clock;
 
 /// The open slot, and the full minute before it.
 const SLOTS: usize = 7;
 
-/// A rejection that a correct request can meet.
+/// A rejection that the requests of a working client can begin to meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RejectedStatus {
+    Invalid,
     Unauthenticated,
+    NotFound,
     Throttled,
+    /// Stands for all codes from 500 on, except 503. Only routes count it.
+    Failed,
     Unavailable,
 }
 
 impl RejectedStatus {
-    pub(crate) const ALL: [Self; 3] = [Self::Unauthenticated, Self::Throttled, Self::Unavailable];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Invalid, Self::Unauthenticated, Self::NotFound, Self::Throttled, Self::Failed, Self::Unavailable];
 
     #[must_use]
     pub fn of(status: u16) -> Option<Self> {
-        Self::ALL.into_iter().find(|it| it.code() == status)
+        Self::ALL.into_iter().find(|it| it.code() == status && *it != Self::Failed)
+    }
+
+    /// Returns the class of a route's response, unless it has succeeded.
+    pub(crate) fn of_route(status: u16) -> Option<Self> {
+        Self::of(status).or(match status {
+            403 => Some(Self::Unauthenticated),
+            400..=499 => Some(Self::Invalid),
+            500.. => Some(Self::Failed),
+            _ => None,
+        })
     }
 
     pub(crate) fn code(self) -> u16 {
         match self {
+            Self::Invalid => 400,
             Self::Unauthenticated => 401,
+            Self::NotFound => 404,
             Self::Throttled => 429,
+            Self::Failed => 500,
             Self::Unavailable => 503,
         }
     }
@@ -82,6 +102,9 @@ pub(crate) struct RecentRequests {
 struct RequestWindow {
     slots: [RequestSlot; SLOTS],
     reasons: [String; RejectedStatus::ALL.len()],
+    /// Its times are steady.
+    admissions: Streak,
+    last_status: u16,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -92,8 +115,8 @@ struct RequestSlot {
 }
 
 impl RequestWindow {
-    fn open_slot(&mut self) -> &mut RequestSlot {
-        let number = clock::steady().0 / FINE_MS;
+    fn open_slot(&mut self, now: Millis) -> &mut RequestSlot {
+        let number = now.0 / FINE_MS;
         let slot = &mut self.slots[usize::try_from(number % SLOTS as u64).unwrap_or_default()];
         if slot.number != number {
             *slot = RequestSlot { number, ..RequestSlot::default() };
@@ -107,23 +130,50 @@ impl RecentRequests {
         Self { name, window: Mutex::default(), counters: Default::default() }
     }
 
-    pub(crate) fn answered(&self) {
-        lock(&self.window).open_slot().answered += 1;
+    fn is_route(&self) -> bool {
+        self.name.service.is_empty()
+    }
+
+    /// Counts every request, including the rejected ones.
+    pub(crate) fn answered(&self, status: u16) {
+        let now = clock::steady();
+        let may_be_rejected = if self.is_route() { status >= 400 } else { RejectedStatus::of(status).is_some() };
+        let mut window = lock(&self.window);
+        window.open_slot(now).answered += 1;
+        if !may_be_rejected {
+            window.admissions.pass(now);
+        }
     }
 
     /// Calls `reason` once per slot, so that an overloaded node formats few messages.
     pub(crate) fn rejected(&self, status: RejectedStatus, reason: impl FnOnce() -> String) {
         let place = status as usize;
-        self.counters[place].get_or_init(|| status.counter(&self.name.service, &self.name.handler)).increment(1);
+        if !self.is_route() {
+            self.counters[place].get_or_init(|| status.counter(&self.name.service, &self.name.handler)).increment(1);
+        }
 
+        let now = clock::steady();
         let mut window = lock(&self.window);
-        let count = &mut window.open_slot().rejected[place];
+        window.admissions.miss(now, status == RejectedStatus::Failed);
+        window.last_status = status.code();
+        let count = &mut window.open_slot(now).rejected[place];
         *count += 1;
         if *count == 1 {
             let mut reason = reason();
             reason.truncate(reason.floor_char_boundary(FAILURE_BYTES_MAX));
             window.reasons[place] = reason;
         }
+    }
+
+    pub(super) fn habits(&self) -> Habits {
+        let window = lock(&self.window);
+        Habits { admissions: window.admissions, rejected_status: window.last_status.into(), ..Habits::default() }
+    }
+
+    pub(super) fn set_habits(&self, habits: &Habits) {
+        let mut window = lock(&self.window);
+        window.admissions = habits.admissions;
+        window.last_status = u16::try_from(habits.rejected_status).unwrap_or_default();
     }
 
     pub(super) fn forget_reasons(&self) {

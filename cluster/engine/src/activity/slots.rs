@@ -25,6 +25,9 @@ pub(crate) struct SlotCounts {
     pub(super) failed: u64,
     /// The failures that were no faults.
     pub(super) refused: u64,
+    /// The refusals of arguments that did not decode. Earlier releases do not send it.
+    #[serde(default)]
+    pub(super) undecoded: u64,
     pub(super) failed_attempts: u64,
     pub(super) latencies: Latencies,
 }
@@ -35,6 +38,7 @@ impl SlotCounts {
         self.cancelled += other.cancelled;
         self.failed += other.failed;
         self.refused += other.refused;
+        self.undecoded += other.undecoded;
         self.failed_attempts += other.failed_attempts;
         self.latencies.add(&other.latencies);
     }

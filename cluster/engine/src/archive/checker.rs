@@ -13,13 +13,15 @@ use super::Archive;
 use super::ages::{INTERVAL, age};
 use super::backoff::StoreBackoff;
 use crate::clock;
-use crate::cluster::Saved;
 use crate::cluster::wire::RangeStatus;
+use crate::cluster::{Saved, Symptom};
 
 /// Snapshot intervals between two full checks of a partition: six hours by default.
 const INTERVALS_PER_CHECK: u64 = 36;
 /// Longest time between two full checks. It also applies when snapshots are only made on demand.
 const CHECK_PERIOD_MAX: Duration = Duration::from_hours(24);
+/// Periods without a passed check after which that is a problem.
+const OVERDUE_PERIODS: u64 = 2;
 /// The pause after listing the store, as a multiple of the listing's duration. Limits the cost with many partitions.
 const LISTING_PAUSE_FACTOR: u32 = 10;
 /// Time between two checks for the marks of the continuous log. Each costs one request.
@@ -63,6 +65,7 @@ impl Archive {
         let Some(error) = faults.first() else { return };
         tracing::error!(snapshot = %id, faults = faults.len(), code = error.code(), %error, "a snapshot is damaged");
         self.0.metrics.damaged(faults.len());
+        self.0.cluster.observe(Symptom::DamagedSnapshot);
         // Another node may lead the partition. It learns of the damage by checking the snapshot of the new cut.
         if let Some(repository) = self.0.repository.get() {
             repository.request_check(id.partition).await;
@@ -197,6 +200,7 @@ impl Checker<'_> {
         if let Some(error) = faults.first() {
             tracing::error!(%partition, faults = faults.len(), code = error.code(), %error, "a snapshot is damaged");
             self.archive.0.metrics.damaged(faults.len());
+            cluster.observe(Symptom::DamagedSnapshot);
             // Only the first failure begins a cut, or a store that damages every upload would cause endless cuts.
             if state.failed_on.replace(subject).is_none() {
                 self.archive.begin_cut(cluster.cut() + 1);
@@ -222,12 +226,18 @@ impl Checker<'_> {
         let mut findings = self.findings();
         findings.checks.retain(|id, _| led.contains(id));
         led_since.retain(|id, _| led.contains(id));
+        let cluster = &self.archive.0.cluster;
+        let age_ms_max = OVERDUE_PERIODS * check_period_ms(Millis::of(cluster.snapshot_interval()));
         for id in self.archive.groups() {
             let since = led.contains(&id).then(|| *led_since.entry(id).or_insert_with(clock::wall));
             let passed_at = findings.checks.get(&id).and_then(|state| state.passed_at);
-            self.archive.0.metrics.set_check_age(id, passed_at.or(since).map_or(Duration::ZERO, age));
+            let check_age = passed_at.or(since).map_or(Duration::ZERO, age);
+            self.archive.0.metrics.set_check_age(id, check_age);
+            if Millis::of(check_age) > age_ms_max {
+                cluster.observe(Symptom::UncheckedSnapshot);
+            }
         }
-        let mut status = self.archive.0.cluster.backup();
+        let mut status = cluster.backup();
         status.whole_cut_at = findings.whole.as_ref().map(|cut| cut.created_at.0);
         status.damaged =
             findings.checks.iter().filter(|(_, state)| state.failed_on.is_some()).map(|(id, _)| id.0).collect();

@@ -402,6 +402,7 @@ impl LogUploader<'_> {
             repository.put_gap(founded_at, cluster.note_gap(LogGap::lost(from, clock::wall()))).await?;
             tracing::error!(%from, "the continuous backup has a gap, because entries were trimmed before their upload");
             self.archive.0.metrics.log_gap();
+            cluster.observe(crate::cluster::Symptom::BackupGap);
         }
         self.archive.begin_cut(cluster.cut() + 1);
         Ok(())

@@ -198,6 +198,9 @@ pub struct NodeStatus {
     /// Whether the cluster has yet to accept the stored types of its build.
     #[prost(bool, tag = "82")]
     pub awaits_admission: bool,
+    /// The time for which it has had each [`super::Symptom`].
+    #[prost(btree_map = "int32, uint64", tag = "83")]
+    pub symptom_ages_ms: std::collections::BTreeMap<i32, u64>,
 }
 
 /// The part of a node's status that describes one replica.
@@ -566,6 +569,11 @@ pub(crate) struct Activities {
     pub(crate) unfinished: Vec<crate::activity::UnfinishedReport>,
     #[prost(message, repeated, tag = "7")]
     pub(crate) requests: Vec<crate::activity::RequestReport>,
+    #[prost(message, repeated, tag = "8")]
+    pub(crate) habits: Vec<crate::activity::HabitsReport>,
+    /// Whether the node leads a partition that `unfinished` does not cover yet.
+    #[prost(bool, tag = "9")]
+    pub(crate) is_counting: bool,
 }
 
 /// The response to a successful [`Join`].

@@ -3,10 +3,12 @@
 mod counts;
 mod hindered;
 mod letters;
+mod oldest;
 mod pending;
 mod permits;
 mod postponed;
 mod scans;
+mod schedules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

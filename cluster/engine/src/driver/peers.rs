@@ -201,6 +201,7 @@ impl Peers {
             is_leaving: self.cluster.is_leaving(),
             awaits_admission: containment.holds().awaits_admission(),
             has_just_restarted: self.cluster.has_just_restarted(),
+            symptom_ages_ms: self.cluster.symptom_ages_ms(),
             links: Some(self.cluster.review_links()),
         };
         locality.set_plan(super::locality::plan(&self.cluster, &status, self.partitions));

@@ -1,5 +1,6 @@
 //! Summarizes current problems and activity across all partitions.
 
+mod absent;
 mod backlogs;
 mod deadlocks;
 mod duplicates;
@@ -10,10 +11,15 @@ mod held;
 mod imports;
 mod indexes;
 mod interruptions;
+mod norms;
+mod orphans;
+mod overdue;
 mod prepared;
 mod projections;
 mod rejections;
+mod schedules;
 mod silence;
+mod standstill;
 mod stranded;
 
 use std::cmp::Reverse;
@@ -22,7 +28,7 @@ use std::time::Duration;
 
 use abide_api::input::quote;
 use abide_api::{CrowdedMailbox, HandlerNow, Now, ProblemKind, ProblemRow, Severity, Time, Trouble, TroubleKind};
-use abide_inspect::{self as inspect, Affected, Fault, Tally, UnfinishedErasure};
+use abide_inspect::{self as inspect, Affected, Fault, ScheduleFault, Tally, UnfinishedErasure};
 use abide_macros::boxed;
 use abide_model::command::{Body, Control};
 use abide_model::id::{NodeId, PartitionId};
@@ -32,11 +38,13 @@ use abide_sdk::Registry;
 use futures_util::future::{join_all, join4, join5, try_join_all};
 use tokio::time::{Instant, timeout};
 
+use self::norms::Norms;
 use super::read::PartitionReader;
 use super::route::RequestRouter;
 use super::{ClusterLimits, Holds, Indexes, Inspection, Projections};
-use crate::activity::HandlerActivity;
+use crate::activity::{HandlerActivity, HandlerName};
 use crate::clock;
+use crate::cluster::Route;
 use crate::cluster::wire::{Activities, PeerRequest, PeerResponse};
 use crate::request::EngineError;
 
@@ -57,7 +65,7 @@ struct Survey {
     tally: Tally,
     mailboxes: Vec<CrowdedMailbox>,
     letters: Vec<Fault>,
-    schedules: Vec<Fault>,
+    schedules: Vec<ScheduleFault>,
     erasures: Vec<UnfinishedErasure>,
 }
 
@@ -72,6 +80,7 @@ pub struct Overview {
     indexes: Indexes,
     projections: Projections,
     registry: Registry,
+    habits: absent::KnownHabits,
     started: Instant,
 }
 
@@ -86,7 +95,19 @@ impl Overview {
     ) -> Self {
         let reader = PartitionReader::new(router.clone());
         let holds = Holds::new(router.clone(), reader.clone(), registry.clone());
-        Self { router, reader, holds, inspection, limits, indexes, projections, registry, started: Instant::now() }
+        let habits = absent::KnownHabits::default();
+        Self {
+            router,
+            reader,
+            holds,
+            inspection,
+            limits,
+            indexes,
+            projections,
+            registry,
+            habits,
+            started: Instant::now(),
+        }
     }
 
     /// Returns the work in progress and its problems. The admin API adds the problems of the cluster and sorts them.
@@ -94,6 +115,7 @@ impl Overview {
     pub async fn now(&self) -> Now {
         let mut now = self.stored_work().await;
         self.add_faulty_code(&mut now);
+        Self::hide_repeats(&mut now);
         now
     }
 
@@ -101,13 +123,24 @@ impl Overview {
     #[boxed]
     pub async fn stored_work(&self) -> Now {
         let projections = Box::pin(self.projection_problems());
-        let ((survey, silent), reports, indexes, projections) =
-            join4(self.survey_all(), self.activity(), Box::pin(self.index_problems()), projections).await;
+        let ((survey, silent), reports, indexes, projections) = join4(
+            self.survey_all(),
+            self.request_activity(ACTIVITY_TIMEOUT),
+            Box::pin(self.index_problems()),
+            projections,
+        )
+        .await;
         let Survey { tally, mut mailboxes, letters, mut schedules, erasures } = survey;
         // No later run can clear the fault of a retired schedule.
         schedules.retain(|fault| !fault.was_declared || self.router.cluster().declares_schedule(&fault.name));
-        let mut now = Now { at: Time(clock::now()), ..Now::default() };
-        let silences = silence::rows(reports.iter().flat_map(|(_, report)| report.silent.clone()), now.at);
+        let is_partial =
+            !silent.is_empty() || reports.iter().any(|(_, report)| report.as_ref().is_none_or(|it| it.is_counting));
+        let reports: Vec<_> = reports.into_iter().filter_map(|(node, report)| Some((node, report?))).collect();
+        let mut now = Now { at: Time(clock::now()), is_partial, ..Now::default() };
+        let habits = self.habits.update(&reports, &self.router.cluster().wanted());
+        let patience_ms = self.router.driver().activity().patience_ms();
+        let norms = Norms::new(habits.iter(), self.registry.clone(), patience_ms, clock::wall());
+        let silences = silence::rows(reports.iter().flat_map(|(_, report)| report.silent.clone()), &norms, now.at);
         let interruptions = interruptions::rows(reports.iter().flat_map(|(_, report)| &report.interruptions));
         let waiting: Vec<_> = reports.iter().flat_map(|(_, report)| report.unfinished.clone()).collect();
         let requests: Vec<_> = reports.iter().flat_map(|(_, report)| report.requests.clone()).collect();
@@ -127,7 +160,7 @@ impl Overview {
         let queues = tally.queues(usize::MAX);
         let partitions = (0..self.router.partitions()).map(PartitionId);
         let responsive: Vec<_> = partitions.filter(|partition| !silent.contains(&partition.to_string())).collect();
-        let (import, stuck, prepared, duplicates, ()) = join5(
+        let (import, stuck, prepared, duplicates, holders) = join5(
             Box::pin(self.import_problem(&responsive)),
             self.stuck_waits(responsive.clone(), &queues),
             Box::pin(self.prepared_problems(&responsive)),
@@ -135,6 +168,7 @@ impl Overview {
             self.add_held_keys(&mut now, queues.clone()),
         )
         .await;
+        let standstills = Box::pin(self.standstills(&holders, &stuck.full_limits, &norms)).await;
         for rows in
             [stuck.deadlocks, stuck.stalled_limits, stuck.closed_limits, prepared, duplicates.unwrap_or_default()]
         {
@@ -148,12 +182,22 @@ impl Overview {
         now.problems.extend(now.mailboxes.iter().map(mailbox_row));
         let mut letters = failures::letters(letters);
         failures::name_handlers(&mut letters, &waiting);
-        let failed = [failures::rates(&activity, now.at), letters, failures::schedules(schedules)];
+        let schedules = schedules::rows(schedules, &norms);
+        let mut rates = failures::rates(&activity, now.at);
+        failures::add_streaks(&mut rates, &activity, &letters.iter().chain(&schedules).collect::<Vec<_>>(), &norms);
         now.handlers = with_activity(tally.handlers(), activity.into_iter().map(|(_, report)| report).collect());
-        let backlogs = backlogs::add(&mut now, &waiting);
+        let mut backlogs = backlogs::add(&mut now, &waiting, &norms);
+        backlogs.retain(|row| !standstills.iter().any(|still| still.name == row.name && still.detail == row.detail));
+        backlogs.extend(standstills);
+        let mut overdue = Box::pin(self.pileups(&now.handlers, &responsive, &norms)).await;
+        overdue.retain(|row| {
+            !silences.iter().any(|silence| silence.name == row.name && silence.severity < Severity::Note)
+        });
+        overdue.extend(overdue::rows(&waiting, &norms));
         let unfinished = erasures::rows(erasures, now.at);
-        let others = [backlogs, rejections::rows(&requests), silences, interruptions, unfinished, indexes, projections];
-        for mut rows in failed.into_iter().chain(others).chain(self.stranded(&tally).await) {
+        let of_handlers = [rates, letters, schedules, backlogs, overdue, rejections::rows(&requests, &norms), silences];
+        let others = [interruptions, unfinished, indexes, projections];
+        for mut rows in of_handlers.into_iter().chain(others).chain(self.stranded(&tally).await) {
             rows.sort_by_key(|row| (row.severity, Reverse(row.count)));
             let rows = truncated(&mut now, rows, ROWS_MAX);
             now.problems.extend(rows);
@@ -162,6 +206,7 @@ impl Overview {
             now.problems.push(ProblemRow {
                 kind: ProblemKind::Cluster,
                 severity: Severity::Warning,
+                detail: Some("incomplete".to_owned()),
                 name: "incomplete data".to_owned(),
                 cause: format!(
                     "{} of {} partitions did not report their invocations",
@@ -238,10 +283,9 @@ impl Overview {
         }
     }
 
-    /// Collects recent handler statistics from this node and the peers that respond.
-    async fn activity(&self) -> Vec<(NodeId, Activities)> {
-        let reports = self.request_activity(ACTIVITY_TIMEOUT).await;
-        reports.into_iter().filter_map(|(node, report)| Some((node, report?))).collect()
+    fn led_partitions(&self) -> Vec<PartitionId> {
+        let partitions = (0..self.router.partitions()).map(PartitionId);
+        partitions.filter(|partition| self.router.cluster().route(*partition) == Route::Here).collect()
     }
 
     /// Returns a live node that runs an attempt on `deployment`, or that does not respond.
@@ -283,6 +327,8 @@ impl Overview {
             handlers: activity.report(),
             unfinished: activity.report_unfinished(),
             requests: activity.report_requests(),
+            habits: activity.report_habits(),
+            is_counting: !self.led_partitions().into_iter().all(|partition| activity.has_counted(partition)),
             silent: silence::own(steps, self.inspection.deployments.silent_handlers(), clock::now()),
             busy_deployments: self.inspection.deployments.busy_deployments(),
             interruptions: self.router.host().containment().interruptions().recent(clock::now()),
@@ -345,6 +391,10 @@ impl Overview {
         let invocation_id = oldest.to_string();
         Some((Trouble { kind: cause.kind, target, invocation_id, why, count, waiting: 0, since, filter }, row))
     }
+}
+
+fn concerns(row: &ProblemRow, HandlerName { service, handler }: &HandlerName) -> bool {
+    row.service.as_ref() == Some(service) && row.handler.iter().chain(&row.handlers).any(|named| named == handler)
 }
 
 /// Keeps the first `limit` problems, and counts the others as omitted.

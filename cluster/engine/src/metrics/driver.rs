@@ -356,6 +356,7 @@ impl Completions {
             let handlers = service.handlers.iter().map(|handler| {
                 let counters = OutcomeCounters::new(&service.name, &handler.name);
                 let recent = activity.of(&service.name, &handler.name);
+                recent.declare(handler.options.overdue_after.or(service.options.overdue_after));
                 if handler.form == Form::Flow {
                     recent.signals().expect_permits();
                 }

@@ -44,6 +44,16 @@ const HANDLER: &[&str] = &["service", "handler"];
 const LISTENER: &[&str] = &["door"];
 const PARTITION: &[&str] = &["partition"];
 const PEER: &[&str] = &["peer"];
+const ROUTE: &[&str] = &["route"];
+
+/// The list of problems. The admin API adds it to the page, because a recorder cannot remove the series of a solved one.
+pub const PROBLEM_AGE: MetricDoc = doc(
+    "abide_problem_age_seconds",
+    Gauge,
+    &["kind", "detail", "severity", "service", "handler", "subject"],
+    "seconds",
+    "Time since the onset of each problem in the cluster, as this node sees it. Notes and solved problems have no series.",
+);
 
 /// All metrics of the process, including those that `abide-host` and `abide-peer` record.
 #[rustfmt::skip]
@@ -51,6 +61,7 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_build_info", Gauge, &["version", "commit"], "", "Always 1. The labels identify the build; `commit` is empty if it is unknown."),
     doc("abide_release_info", Gauge, &["release"], "", "Always 1. The label is the name that the program gives to its release, or empty."),
     doc("abide_ready", Gauge, &[], "", "1 while `GET /ready` returns 200."),
+    PROBLEM_AGE,
     doc("abide_node_info", Gauge, &["member"], "", "Always 1. The label is the name of this node."),
     doc("abide_node_unreachable", Gauge, &["member"], "", "1 while this node has no contact with the member. Removed members count as 0."),
     doc("abide_node_round_trip_seconds", Gauge, &["member"], "seconds", "The shortest round trip to the node within 5 s. It keeps its value while the node is unreachable."),
@@ -82,19 +93,27 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_projection_replaced_values_total", Counter, &["service"], "values", "Copied keys and values in which a character that Postgres refuses became U+FFFD."),
     doc("abide_ingress_requests_total", Counter, &["service", "handler", "class"], "requests", "Completed ingress requests by status class (2xx, 4xx, 5xx, other). Operations other than invocations have the service `restate`, and unbound services are `unknown`."),
     doc("abide_ingress_request_seconds", Histogram, HANDLER, "seconds", "Time from the complete request head to the response. For calls, it includes the wait for the result."),
+    doc("abide_route_requests_total", Counter, &["route", "class"], "requests", "Completed requests to the program's own routes, by status class. A route is a method and a pattern, or `other`. Its series begin with its first request. An accepted socket has the class `other`."),
+    doc("abide_route_request_seconds", Histogram, ROUTE, "seconds", "Time from the complete request to the head of a route's response."),
+    doc("abide_route_requests_in_flight", Gauge, ROUTE, "requests", "Requests that await the response of a route."),
+    doc("abide_route_sockets", Gauge, ROUTE, "connections", "Open WebSockets of a route."),
     doc("abide_quota_rejections_total", Counter, &["quota", "limit"], "requests", "Requests that a quota refused on this node. Limits: requests_per_second, stored_bytes."),
     doc("abide_quota_used_ratio", Gauge, &["quota", "limit"], "ratio", "Usage of a quota in the whole cluster, divided by its limit. The rate includes refused requests."),
     doc("abide_requests_rate_limited_total", Counter, HANDLER, "requests", "Client requests refused by the rate limit of their service, handler or key."),
 
-    doc("abide_handler_faults_total", Counter, HANDLER, "invocations", "Invocations that ended with a fault: a timeout (408), or a code other than 4xx. The other failures are the handler's own refusals."),
+    doc("abide_handler_faults_total", Counter, HANDLER, "invocations", "Invocations that ended with a fault, which is a code other than 4xx. The other failures are refusals."),
+    doc("abide_handler_undecoded_arguments_total", Counter, HANDLER, "invocations", "Invocations of a native handler that were refused because their argument did not decode."),
+    doc("abide_handler_unfinished_invocations", Gauge, HANDLER, "invocations", "Stored invocations that are due and have not ended, where this node leads."),
+    doc("abide_handler_unfinished_age_seconds", Gauge, HANDLER, "seconds", "Time since the oldest of them was due. It is a lower bound, because a search every 5 s reads only those that have been unchanged longest."),
+    doc("abide_schedule_runs", Gauge, &["service", "handler", "result"], "runs", "Runs of the handler's schedules since their creation, where this node leads: started, skipped, failed. Each series begins with its first run."),
     doc("abide_handler_failed_attempts_total", Counter, HANDLER, "attempts", "Attempts and steps that failed, whether or not a retry succeeds."),
-    doc("abide_handler_failing_invocations", Gauge, HANDLER, "invocations", "Invocations that are retried after three failures in a row, or that wait for missing code, where this node leads. An attempt stops counting after three minutes without a failure. The series begins with the first one."),
+    doc("abide_handler_failing_invocations", Gauge, HANDLER, "invocations", "Invocations that are retried after three failures in a row, or that wait for missing code, where this node leads. A wait that a step asks for does not count. An attempt stops counting after three minutes without a failure. The series begins with the first one."),
     doc("abide_handler_duration_seconds", Histogram, HANDLER, "seconds", "Time from an invocation's due time to its end, with its waits, retries and sleeps. The node that receives the call of a turn measures it, and the leader measures all others."),
     doc("abide_handler_backlog_invocations", Gauge, &["service", "handler", "waits_for"], "invocations", "Invocations that wait for a key, a slot or a permit, where this node leads. Delays, sleeps and retries are not waits. The count for keys lags by one second per 1,024 keys of a partition."),
     doc("abide_handler_backlog_age_seconds", Gauge, HANDLER, "seconds", "The longest current wait for a key, a slot or a permit, where this node leads. The search inspects 64 keys per second and partition."),
     doc("abide_handler_paused_invocations", Gauge, HANDLER, "invocations", "Paused invocations, where this node leads. The series begins with the first one."),
     doc("abide_handler_dead_letters", Gauge, HANDLER, "letters", "Dead letters, where this node leads. The series begins with the first one."),
-    doc("abide_handler_rejected_requests_total", Counter, &["service", "handler", "status"], "requests", "Ingress requests that the node itself answered with 401, 429 or 503. The series begins with the first one. Health checks and unknown names do not count."),
+    doc("abide_handler_rejected_requests_total", Counter, &["service", "handler", "status"], "requests", "Ingress requests that the node itself answered with 400, 401, 404, 429 or 503. The series begins with the first one. Health checks and names that never served a request do not count."),
 
     doc("abide_commands_proposed_total", Counter, &[], "commands", "Commands proposed to the logs."),
     doc("abide_commands_applied_total", Counter, &[], "commands", "Commands applied to the tables."),
@@ -120,9 +139,6 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_outbox_messages", Gauge, PARTITION, "messages", "Messages that other partitions have not acknowledged yet."),
     doc("abide_limit_permits_held", Gauge, &["partition", "limit"], "permits", "Permits of a cluster-wide limit in use by all tenants, where this node leads. A permit of a rate limit counts until its period ends."),
     doc("abide_limit_permits_waiting", Gauge, &["partition", "limit"], "permits", "Requests of all tenants that wait for a permit of a cluster-wide limit, where this node leads."),
-    doc("abide_deadlocks", Gauge, &[], "cycles", "Cycles of waits that block work where this node leads, counted every 30 s. Several nodes may count the same cycle: `GET /now` names them."),
-    doc("abide_prepared_turns_overdue", Gauge, &[], "turns", "Turns that have been prepared for 10 s or more where this node leads, counted every 30 s: `GET /now` names the cause. Alarm: more than 0 for two minutes."),
-    doc("abide_unique_duplicates", Gauge, &[], "values", "Values of unique fields that several objects share, counted every 30 s where this node leads, up to 200 per field and partition: `GET /now` names keys."),
     doc("abide_mailboxes_crowded", Gauge, PARTITION, "mailboxes", "Mailboxes that are at least half full, where this node leads: `GET /now` names them."),
     doc("abide_mailboxes_full", Gauge, PARTITION, "mailboxes", "Mailboxes that refuse clients, where this node leads."),
     doc("abide_flow_memory_bytes", Gauge, &[], "bytes", "Arguments, state and journals loaded for running native flows of 64 KiB or more."),

@@ -134,12 +134,31 @@ impl ListenerMetrics {
     /// Counts a request as in flight until the guard is dropped.
     #[must_use]
     pub fn enter(&self) -> InFlight {
-        self.in_flight.increment(1.0);
-        InFlight(self.in_flight.clone())
+        InFlight::enter(&self.in_flight)
     }
 }
 
 pub struct InFlight(Gauge);
+
+impl InFlight {
+    pub(super) fn enter(gauge: &Gauge) -> Self {
+        gauge.increment(1.0);
+        Self(gauge.clone())
+    }
+}
+
+/// The values of the label `class`.
+pub(super) const STATUS_CLASSES: [&str; 4] = ["2xx", "4xx", "5xx", "other"];
+
+/// Returns an index into [`STATUS_CLASSES`].
+pub(super) fn status_class(status: u16) -> usize {
+    match status {
+        200..=299 => 0,
+        400..=499 => 1,
+        500..=599 => 2,
+        _ => 3,
+    }
+}
 
 impl Drop for InFlight {
     fn drop(&mut self) {
@@ -148,7 +167,7 @@ impl Drop for InFlight {
 }
 
 pub struct HandlerMetrics {
-    classes: [Counter; 4],
+    classes: [Counter; STATUS_CLASSES.len()],
     seconds: Histogram,
     /// `None` if rejections are no sign of an incident.
     requests: Option<Arc<RecentRequests>>,
@@ -161,6 +180,20 @@ impl HandlerMetrics {
         Self { requests: Some(activity.requests_of(service, handler)), ..Self::new(service, handler) }
     }
 
+    /// Counts a rejected request for a handler that used to admit requests, and that the ingress no longer serves.
+    /// Returns whether there is such a handler. Other names count nothing, because scanners send any.
+    pub fn refused_for_former(
+        activity: &Activity,
+        (service, handler): (&str, &str),
+        status: RejectedStatus,
+        reason: impl FnOnce() -> String,
+    ) -> bool {
+        let Some(requests) = activity.admitted_requests(service, handler) else { return false };
+        requests.rejected(status, reason);
+        requests.answered(status.code());
+        true
+    }
+
     /// Registers metrics that ignore rejections. Those of [`UNKNOWN`] names and of health checks are ordinary.
     #[must_use]
     pub fn new(service: &str, handler: &str) -> Self {
@@ -169,7 +202,7 @@ impl HandlerMetrics {
                 "service" => service.to_owned(), "handler" => handler.to_owned(), "class" => class)
         };
         Self {
-            classes: [class("2xx"), class("4xx"), class("5xx"), class("other")],
+            classes: STATUS_CLASSES.map(class),
             seconds: histogram!("abide_ingress_request_seconds",
                 "service" => service.to_owned(), "handler" => handler.to_owned()),
             requests: None,
@@ -185,16 +218,10 @@ impl HandlerMetrics {
 
     /// Counts a request that was answered with `status` after `elapsed`.
     pub fn answered(&self, status: u16, elapsed: Duration) {
-        let class = match status {
-            200..=299 => 0,
-            400..=499 => 1,
-            500..=599 => 2,
-            _ => 3,
-        };
-        self.classes[class].increment(1);
+        self.classes[status_class(status)].increment(1);
         self.seconds.record(elapsed.as_secs_f64());
         if let Some(requests) = &self.requests {
-            requests.answered();
+            requests.answered(status);
         }
     }
 }

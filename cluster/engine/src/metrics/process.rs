@@ -20,13 +20,27 @@ pub(super) fn observe() {
     if let Some(seconds) = fs::read_to_string("/proc/self/stat").ok().as_deref().and_then(cpu_seconds) {
         gauge!("abide_process_cpu_seconds").set(seconds);
     }
-    if let Ok(files) = fs::read_dir("/proc/self/fd") {
-        // The listing itself uses one descriptor.
-        gauge!("abide_process_open_files").set(files.count().saturating_sub(1) as f64);
+    if let Some(files) = open_files() {
+        gauge!("abide_process_open_files").set(files);
     }
-    if let Some(limit) = fs::read_to_string("/proc/self/limits").ok().as_deref().and_then(open_files_max) {
+    if let Some(limit) = open_files_limit() {
         gauge!("abide_process_open_files_max").set(limit);
     }
+}
+
+/// Returns the used share of the limit of open files. It lists all of them.
+#[must_use]
+pub fn open_files_share() -> Option<f64> {
+    Some(open_files()? / open_files_limit()?)
+}
+
+fn open_files() -> Option<f64> {
+    // The listing itself uses one descriptor.
+    Some(fs::read_dir("/proc/self/fd").ok()?.count().saturating_sub(1) as f64)
+}
+
+fn open_files_limit() -> Option<f64> {
+    open_files_max(&fs::read_to_string("/proc/self/limits").ok()?)
 }
 
 fn open_files_max(limits: &str) -> Option<f64> {

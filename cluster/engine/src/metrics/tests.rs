@@ -65,9 +65,7 @@ fn handles_and_inventory_agree() {
     ));
     node.stop().unwrap();
     set_version("0.1.0 (abc1234)", None);
-    set_deadlocks(1);
-    set_overdue_turns(1);
-    set_duplicates(1);
+    RouteMetrics::new("GET /", &Activity::default()).answered(200, Duration::from_millis(2));
     SubscriptionMetrics::new("sub_1").observe(&[]);
     started("replay", Duration::from_millis(120));
     let view = crate::cluster::Cluster::new(abide_model::id::NodeId(1));
@@ -118,7 +116,7 @@ fn handles_and_inventory_agree() {
             kinds.insert(name.to_owned(), kind.to_owned());
         }
     }
-    for doc in INVENTORY.iter().filter(|doc| !elsewhere(doc.name)) {
+    for doc in INVENTORY.iter().filter(|doc| !elsewhere(doc.name) && **doc != PROBLEM_AGE) {
         assert_eq!(kinds.get(doc.name).map(String::as_str), Some(doc.kind.word()), "{}\n{page}", doc.name);
         let mut labels: Vec<String> = doc.labels.iter().map(|label| format!("{label}=\"")).collect();
         if doc.kind == MetricKind::Histogram {

@@ -90,7 +90,7 @@ fn log_problems(view: &ClusterView) -> Vec<Problem> {
         let action = "check that the nodes can write to the store at `snapshot.to` with their `snapshot.key`, that no \
                       rule expires its objects, and that every partition has a leader; see their logs and \
                       operate/continuous-backup.md";
-        found.push(Problem::new(Severity::Bad, Vec::new(), cause).with_action(action));
+        found.push(Problem::new(Severity::Bad, Vec::new(), cause).with_action(action).with_detail("backup-lag"));
     }
     if coverage.age > FIRST_CUT_MAX && coverage.ranges.last().is_none_or(|range| !range.is_open) {
         let cause = "the continuous backup has no cut to start from".to_owned();
@@ -138,10 +138,10 @@ pub(super) fn problems(view: &ClusterView) -> Vec<Problem> {
         return Vec::from_iter(lost_store(view));
     };
     let mut found = Vec::new();
-    let mut report = |severity, about: Vec<String>, cause: &str, action: Option<&str>| {
+    let mut report = |severity, detail: &str, about: Vec<String>, cause: &str, action: Option<&str>| {
         if !about.is_empty() {
             let text = format!("{}: {cause}", about.join(", "));
-            let problem = Problem { text, ..Problem::new(severity, about, cause.to_owned()) };
+            let problem = Problem { text, ..Problem::new(severity, about, cause.to_owned()).with_detail(detail) };
             found.push(match action {
                 Some(action) => problem.with_action(action),
                 None => problem,
@@ -149,11 +149,12 @@ pub(super) fn problems(view: &ClusterView) -> Vec<Problem> {
         }
     };
     let text = "`snapshot.to` is not set, so the partitions led there are not saved";
-    report(Severity::Bad, nodes(view, false), text, Some("set it on every node"));
+    report(Severity::Bad, "no-store", nodes(view, false), text, Some("set it on every node"));
     if reports(view).any(|(_, report)| report.encrypts) {
         let text = "`snapshot.key` is not in use, but other nodes encrypt their snapshots";
         report(
             Severity::Bad,
+            "no-key",
             saving_without_key(view),
             text,
             Some("use the same build, location and key on every node"),
@@ -161,7 +162,13 @@ pub(super) fn problems(view: &ClusterView) -> Vec<Problem> {
     }
     let damaged = reports(view).flat_map(|(_, report)| &report.damaged).map(|id| PartitionId(*id).to_string());
     let text = "a snapshot in the store is damaged";
-    report(Severity::Bad, damaged.collect(), text, Some("the next snapshot uploads the damaged parts again"));
+    report(
+        Severity::Bad,
+        "snapshot-damaged",
+        damaged.collect(),
+        text,
+        Some("the next snapshot uploads the damaged parts again"),
+    );
 
     let window = coverage(view).unwrap_or_default().window;
     let interval_ms = Millis::of(snapshot_interval(&view.wanted, window));
@@ -171,9 +178,15 @@ pub(super) fn problems(view: &ClusterView) -> Vec<Problem> {
     let is_overdue = |at: Option<u64>| interval_ms > 0 && age(at.unwrap_or(since)) > limit;
     let (overdue, others): (Vec<_>, Vec<_>) = partitions.into_iter().partition(|id| is_overdue(saved_at(*id)));
     let text = format!("no snapshot in the last {}", span(limit));
-    report(Severity::Bad, overdue.iter().map(ToString::to_string).collect(), &text, Some("see the leader's log"));
+    report(
+        Severity::Bad,
+        "snapshot-old",
+        overdue.iter().map(ToString::to_string).collect(),
+        &text,
+        Some("see the leader's log"),
+    );
     let unsaved = others.into_iter().filter(|id| saved_at(*id).is_none());
-    report(Severity::Note, unsaved.map(|id| id.to_string()).collect(), "no snapshot yet", None);
+    report(Severity::Note, "no-snapshot", unsaved.map(|id| id.to_string()).collect(), "no snapshot yet", None);
 
     let cut_at = whole_cut_at(view.reports.values()).map(|Millis(at)| at);
     if saves_since.is_some() && is_overdue(cut_at) {
@@ -182,7 +195,7 @@ pub(super) fn problems(view: &ClusterView) -> Vec<Problem> {
             None => "there is no consistent backup".to_owned(),
         };
         let action = "check that all partitions are saved, and that all nodes use the same store";
-        found.push(Problem::new(Severity::Bad, Vec::new(), state).with_action(action));
+        found.push(Problem::new(Severity::Bad, Vec::new(), state).with_action(action).with_detail("snapshot-old"));
     }
     found.extend(failing(view));
     found.extend(log_problems(view));
@@ -201,5 +214,8 @@ fn failing(view: &ClusterView) -> Option<Problem> {
     let since = Some(Time(Millis(times.into_iter().min()?)));
     let cause = format!("{} cannot save snapshots", nodes.join(", "));
     let action = "`abide cluster snapshots create` and the node's log show the error";
-    Some(Problem { since, ..Problem::new(Severity::Warning, nodes, cause).with_action(action) })
+    Some(Problem {
+        since,
+        ..Problem::new(Severity::Warning, nodes, cause).with_action(action).with_detail("snapshot-failing")
+    })
 }

@@ -34,15 +34,18 @@ const CERTIFICATE_NOTICE: Duration = Duration::from_hours(14 * 24);
 pub(crate) fn rows(cluster: &Cluster) -> Vec<ProblemRow> {
     let view = ClusterView::of(cluster);
     let partitions: Vec<_> = view.partitions().iter().map(ToString::to_string).collect();
-    let problems = find(&view).into_iter().filter(|problem| problem.severity < Severity::Note);
-    let rows = problems.map(|Problem { severity, about, cause, action, since, .. }| {
+    let all = find(&view).into_iter().chain(super::symptoms::problems(&view));
+    let problems = all.filter(|problem| problem.severity < Severity::Note);
+    let rows = problems.map(|Problem { severity, about, cause, action, since, detail, .. }| {
         let name = match &about {
             none if none.is_empty() => "cluster".to_owned(),
             all if *all == partitions => "all partitions".to_owned(),
             some => short(some),
         };
         let count = about.len().max(1) as u64;
-        ProblemRow { kind: ProblemKind::Cluster, severity, name, cause, count, since, action, ..ProblemRow::default() }
+        let subject = about.first().filter(|first| about.len() == 1 && !partitions.contains(first)).cloned();
+        let kind = ProblemKind::Cluster;
+        ProblemRow { kind, severity, detail, subject, name, cause, count, since, action, ..ProblemRow::default() }
     });
     rows.collect()
 }
@@ -156,7 +159,7 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
     if !view.is_alive(node) && is_of_distant_release(view, node) {
         let cause = format!("the releases of {node} and {} are too far apart for a rolling upgrade", view.own_node);
         let action = "stop all nodes, then start all with the newer release";
-        return Some(Problem::new(Severity::Bad, about, cause).with_action(action));
+        return Some(Problem::new(Severity::Bad, about, cause).with_action(action).with_detail("node-away"));
     }
     if !view.is_alive(node) {
         let since = view.silent(node).map_or_else(String::new, |silent| format!(" for {}", span(silent)));
@@ -187,7 +190,10 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
         let cause = unreached(view, node).unwrap_or_else(|| format!("{node} has been unreachable{since}"));
         let silent = view.silent(node).map(Millis::of);
         let since = silent.map(|silent| Time(Millis(clock::wall().0.saturating_sub(silent))));
-        return Some(Problem { since, ..Problem::new(Severity::Bad, about, cause).with_action(&next) });
+        return Some(Problem {
+            since,
+            ..Problem::new(Severity::Bad, about, cause).with_action(&next).with_detail("node-away")
+        });
     }
     if view.is_stopping(node) {
         let awaits_steps = view.reports.get(&node).is_some_and(|report| report.status.awaits_steps);
@@ -199,7 +205,11 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
     if view.is_disk_low(node) {
         let text =
             format!("the disk of {node} is almost full, and partitions that need the node refuse new invocations");
-        return Some(Problem::new(Severity::Bad, about, text).with_action("free space or enlarge the disk"));
+        return Some(
+            Problem::new(Severity::Bad, about, text)
+                .with_action("free space or enlarge the disk")
+                .with_detail("disk-full"),
+        );
     }
     if let Some(peer) = view.reports.get(&node).and_then(|report| report.status.cut_off_from()) {
         let text = format!("the link between {peer} and {node} has broken: other nodes lead instead of {node}");
@@ -212,7 +222,7 @@ fn of_node(view: &ClusterView, node: NodeId) -> Option<Problem> {
             _ => format!("it still leads {led} of the partitions, and their requests wait for it"),
         };
         let text = format!("the disk of {node} is slow ({} per sync): {next}", friendly(Duration::from_millis(delay)));
-        return Some(Problem::new(Severity::Warning, about, text));
+        return Some(Problem::new(Severity::Warning, about, text).with_detail("slow-disk"));
     }
     if state == NodeState::Active && view.reports.get(&node).is_some_and(|report| report.status.is_leaving) {
         let text = format!("{node} has closed its ingress for a removal, but is active");
@@ -241,7 +251,7 @@ fn wrong_clock(view: &ClusterView, node: NodeId) -> Option<Problem> {
     } else {
         (format!("the clock of {node} is {by} {way} compared to {}", view.own_node), "correct the one that is wrong")
     };
-    Some(Problem::new(Severity::Warning, vec![node.to_string()], cause).with_action(action))
+    Some(Problem::new(Severity::Warning, vec![node.to_string()], cause).with_action(action).with_detail("clock"))
 }
 
 /// Reports the certificates of a live node that have expired or expire soon.
@@ -254,7 +264,11 @@ fn certificates(view: &ClusterView, node: NodeId) -> impl Iterator<Item = Proble
             _ => return None,
         };
         let cause = format!("the {name} certificate of {node} {verb} at {}", Millis(*at));
-        Some(Problem::new(severity, vec![node.to_string()], cause).with_action("replace its files"))
+        Some(
+            Problem::new(severity, vec![node.to_string()], cause)
+                .with_action("replace its files")
+                .with_detail("certificate"),
+        )
     })
 }
 
@@ -281,7 +295,7 @@ fn logs_ahead(view: &ClusterView, node: NodeId) -> Option<Problem> {
         span(ahead),
         span(ahead * 2)
     );
-    Some(Problem::new(Severity::Warning, vec![node.to_string()], text))
+    Some(Problem::new(Severity::Warning, vec![node.to_string()], text).with_detail("log-time"))
 }
 
 /// Reports a full queue between two nodes.
@@ -363,34 +377,40 @@ fn builds(view: &ClusterView) -> Option<Problem> {
     })
 }
 
+/// The severity, the text and the detail of a partition's problem.
+type Finding = (Severity, String, &'static str);
+
 /// Returns the problems of all partitions, with identical problems merged.
 fn of_partitions(view: &ClusterView) -> Vec<Problem> {
-    let mut found: BTreeMap<(Severity, String), Vec<PartitionId>> = BTreeMap::new();
+    let mut found: BTreeMap<Finding, Vec<PartitionId>> = BTreeMap::new();
     for partition in view.partitions() {
-        for (severity, text) in of_partition(view, partition) {
-            found.entry((severity, text)).or_default().push(partition);
+        for finding in of_partition(view, partition) {
+            found.entry(finding).or_default().push(partition);
         }
     }
-    let problems = found.into_iter().map(|((severity, text), partitions)| {
+    let problems = found.into_iter().map(|((severity, text, detail), partitions)| {
         let about: Vec<_> = partitions.iter().map(ToString::to_string).collect();
-        Problem { text: format!("{}: {text}", short(&about)), ..Problem::new(severity, about, text) }
+        Problem {
+            text: format!("{}: {text}", short(&about)),
+            ..Problem::new(severity, about, text).with_detail(detail)
+        }
     });
     problems.collect()
 }
 
-fn of_partition(view: &ClusterView, partition: PartitionId) -> Vec<(Severity, String)> {
+fn of_partition(view: &ClusterView, partition: PartitionId) -> Vec<Finding> {
     let Some((group, leader)) = view.group(partition).and_then(|group| Some((group, group.leader?))) else {
         let severity = if view.is_changing_leader(partition) { Severity::Note } else { Severity::Bad };
-        return vec![(severity, leaderless(view, partition))];
+        return vec![(severity, leaderless(view, partition), "no-leader")];
     };
     let mut found = Vec::new();
     let comparison = compare(view, partition);
     if comparison.verdict == Verdict::Different {
         let odd = comparison.different.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        found.push((Severity::Bad, format!("the state of {odd} differs from the other replicas")));
+        found.push((Severity::Bad, format!("the state of {odd} differs from the other replicas"), "diverged"));
     }
     if group.joint {
-        found.push((Severity::Note, "its members are changing".to_owned()));
+        found.push((Severity::Note, "its members are changing".to_owned(), "members"));
     }
     let wanted = view.wanted.placements.get(&partition);
     let wanted_replicas: Vec<ReplicaId> = wanted.map(|row| row.wanted().collect()).unwrap_or_default();
@@ -400,7 +420,7 @@ fn of_partition(view: &ClusterView, partition: PartitionId) -> Vec<(Severity, St
         .map(ToString::to_string)
         .collect();
     if !coming.is_empty() {
-        found.push((Severity::Note, format!("waiting for {} to join", coming.join(", "))));
+        found.push((Severity::Note, format!("waiting for {} to join", coming.join(", ")), "members"));
     }
     let away: Vec<_> = group.voters.iter().filter(|voter| !view.is_alive(voter.node)).collect();
     if !away.is_empty() {
@@ -410,9 +430,9 @@ fn of_partition(view: &ClusterView, partition: PartitionId) -> Vec<(Severity, St
         let is_planned = away.iter().all(|voter| view.has_just_stopped(voter.node));
         let severity = if is_planned { Severity::Note } else { Severity::Warning };
         found.push(match left.cmp(&(votes / 2 + 1)) {
-            Ordering::Less => (Severity::Bad, format!("{text}, which is no quorum")),
-            Ordering::Equal => (severity, format!("{text}; another failure stops requests")),
-            Ordering::Greater => (severity, text),
+            Ordering::Less => (Severity::Bad, format!("{text}, which is no quorum"), "no-leader"),
+            Ordering::Equal => (severity, format!("{text}; another failure stops requests"), "bare-quorum"),
+            Ordering::Greater => (severity, text, "voters"),
         });
     }
     for replica in group.members().filter(|replica| view.is_alive(replica.node)) {
@@ -427,13 +447,13 @@ fn of_partition(view: &ClusterView, partition: PartitionId) -> Vec<(Severity, St
                  and {}",
                 leader.node
             );
-            found.push((Severity::Warning, text));
+            found.push((Severity::Warning, text, "replica-lag"));
         } else if behind > PlanLimits::default().caught_up_entries {
             // Each new replica begins as a learner that lags, and each restarted one must catch up.
             let has_restarted = view.reports.get(&replica.node).is_some_and(|report| report.status.has_just_restarted);
             let is_expected = has_restarted || !group.voters.contains(&replica);
             let severity = if is_expected { Severity::Note } else { Severity::Warning };
-            found.push((severity, format!("{replica} is {behind} entries behind")));
+            found.push((severity, format!("{replica} is {behind} entries behind"), "replica-lag"));
         }
     }
     found.extend(not_where_pinned(view, partition, group, leader));
@@ -456,7 +476,7 @@ fn not_where_pinned(
     partition: PartitionId,
     group: &GroupSeen,
     leader: ReplicaId,
-) -> Option<(Severity, String)> {
+) -> Option<Finding> {
     let pinned = view.wanted.placements.get(&partition)?.pinned_node()?;
     if leader.node == pinned {
         return None;
@@ -467,5 +487,5 @@ fn not_where_pinned(
         Some(NodeState::Draining) => "that node is draining",
         _ => "that node has no replica that can lead",
     };
-    Some((Severity::Note, format!("pinned to {pinned}, led by {}: {why}", leader.node)))
+    Some((Severity::Note, format!("pinned to {pinned}, led by {}: {why}", leader.node), "pinned"))
 }

@@ -12,8 +12,8 @@ use abide_model::subscription::{
 
 /// Replaces a secret, as in Restate's responses.
 pub(super) const MASK: &str = "***";
-/// The lag from which a subscription that reads is listed among the problems.
-const NOTED_LAG_MIN: u64 = 10_000;
+/// More unread records are a problem.
+const LAG_MAX: u64 = 10_000;
 
 pub(super) fn masked(properties: &StoredProperties) -> ClientProperties {
     let mut values = properties.values.clone();
@@ -82,18 +82,21 @@ pub(crate) async fn problems(engine: &Engine) -> Vec<ProblemRow> {
 fn problem(subscription: KafkaSubscription, row: &SubscriptionRow) -> Option<ProblemRow> {
     let KafkaSubscription { id, source, status, lag, last_error, last_error_at, .. } = subscription;
     let error = last_error.unwrap_or_default();
-    let (severity, state, verb) = match status {
-        SubscriptionStatus::Stopped => (Severity::Bad, format!("has stopped: {error}"), "describe"),
-        SubscriptionStatus::Failing => (Severity::Bad, format!("fails: {error}"), "describe"),
-        SubscriptionStatus::Waiting => (Severity::Warning, format!("waits: {error}"), "describe"),
-        SubscriptionStatus::Paused => (Severity::Note, "is paused".to_owned(), "resume"),
-        SubscriptionStatus::Reading if lag >= NOTED_LAG_MIN => (Severity::Note, "is behind".to_owned(), "describe"),
+    let lag_severity = if lag > LAG_MAX { Severity::Warning } else { Severity::Note };
+    let (severity, detail, state, verb) = match status {
+        SubscriptionStatus::Stopped => (Severity::Bad, "halted", format!("has stopped: {error}"), "describe"),
+        SubscriptionStatus::Failing => (Severity::Bad, "halted", format!("fails: {error}"), "describe"),
+        SubscriptionStatus::Waiting => (Severity::Warning, "behind", format!("waits: {error}"), "describe"),
+        SubscriptionStatus::Paused => (lag_severity, "behind", "is paused".to_owned(), "resume"),
+        SubscriptionStatus::Reading if lag > LAG_MAX => (lag_severity, "behind", "is behind".to_owned(), "describe"),
         // Other rows report a partition that does not respond.
         SubscriptionStatus::Reading | SubscriptionStatus::Unknown => return None,
     };
     Some(ProblemRow {
         kind: ProblemKind::Subscription,
         severity,
+        detail: Some(detail.to_owned()),
+        subject: Some(id.clone()),
         name: format!("{}/{}", row.service, row.handler),
         cause: format!("the subscription to {source} {state}"),
         count: lag,

@@ -197,7 +197,9 @@ async fn opposite_transfers_are_one_deadlock_until_one_is_cancelled() {
     let row = problems(&api, "deadlock", 1).await.remove(0);
     let cause = row["cause"].as_str().unwrap();
     assert!(cause.contains("Purse/a/transfer waits for Purse/b/deposit; Purse/b/deposit waits for Purse/b/transfer"));
-    assert_eq!(api.engine.overview().count_deadlocks().await, 1);
+    let page = api.send(Method::GET, "/metrics", "").await.1;
+    let sample = r#"abide_problem_age_seconds{kind="deadlock",detail="",severity="bad",service="Purse","#;
+    assert!(page.as_str().unwrap().contains(sample), "{page}");
     assert_eq!((&row["count"], row["why"]["links"].as_array().unwrap().len()), (&json!(4), 4));
 
     assert!(api.send(Method::PATCH, &format!("/invocations/{first}/cancel"), "").await.0 < 300);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use abide_engine::activity::RejectedStatus;
+use abide_engine::activity::{Activity, RejectedStatus};
 use abide_engine::health::Phase;
 use abide_engine::metrics::HandlerMetrics;
 use abide_model::batch::LEADS_HEADER;
@@ -46,15 +46,31 @@ impl<'a> Observation<'a> {
     pub(super) fn reject(
         &mut self,
         directory: &'a HandlerDirectory,
+        activity: &Activity,
         head: &Parts,
         status: StatusCode,
         error: &IngressError,
     ) {
-        if RejectedStatus::of(status.as_u16()).is_none() {
+        let Some(rejected) = RejectedStatus::of(status.as_u16()) else { return };
+        if let IngressError::UnknownService(service)
+        | IngressError::UnknownHandler { service, .. }
+        | IngressError::Private { service, .. } = error
+        {
+            // Without the service, the path does not tell a key from the handler.
+            let mut segments = head.uri.path().split('/').skip(2).take(2);
+            let reason = || error.to_string();
+            segments.any(|handler| HandlerMetrics::refused_for_former(activity, (service, handler), rejected, reason));
+            return;
+        }
+
+        let route = path::parse(head.uri.path(), |service| directory.kind(service));
+        // The other routes answer these in the normal course, such as for a result that has expired.
+        let is_mistake = matches!(rejected, RejectedStatus::Invalid | RejectedStatus::NotFound);
+        if is_mistake && !matches!(route, Ok(IngressRoute::Invoke(_))) {
             return;
         }
         if std::ptr::eq(self.metrics, &raw const directory.unknown) {
-            self.metrics = match path::parse(head.uri.path(), |service| directory.kind(service)) {
+            self.metrics = match route {
                 Ok(IngressRoute::Invoke(mut path)) => {
                     directory.use_stored_names(&mut path.service, Some(&mut path.handler));
                     find_handler(directory, &path).map_or(&directory.unknown, |handler| &handler.metrics)

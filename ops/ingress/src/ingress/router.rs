@@ -4,7 +4,6 @@
 //! router has the listener's limits and its origin policy. A route can check tokens with [`Ingress::authenticate`].
 
 use std::net::{IpAddr, SocketAddr};
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -16,9 +15,9 @@ use abide_model::transaction;
 use abide_sdk::Client;
 use axum::extract::ConnectInfo;
 use axum::response::{IntoResponse as _, Response};
-use axum::{Extension, Router};
+use axum::{Extension, Router, middleware};
 use bytes::Bytes;
-use futures_util::{FutureExt as _, StreamExt as _};
+use futures_util::StreamExt as _;
 use http::request::Parts;
 use http::{Method, Request, StatusCode, Version, header};
 use http_body::Body as _;
@@ -30,6 +29,7 @@ use tower_service::Service;
 use super::directory::PLATFORM;
 use super::error::IngressError;
 use super::live::{self, EVENT_STREAM, LiveBody};
+use super::route_signals::{self, OpenSocket, RouteSignals};
 use super::{Ingress, IngressState, answer, request};
 use crate::listener::{OpenResponse, RequestBody, SocketSlots};
 use crate::shares::Reservation;
@@ -72,7 +72,7 @@ impl RouterContext {
 
 /// Marks the response to a request that matched no route.
 #[derive(Clone, Copy)]
-struct Unmatched;
+pub(super) struct Unmatched;
 
 struct AdmittedRequest {
     body: Bytes,
@@ -92,10 +92,11 @@ pub(super) struct ProgramRouter {
 impl ProgramRouter {
     pub(super) fn new(router: Router, activity: &Activity) -> Self {
         let without_fallback = router.clone().fallback(|| std::future::ready(Extension(Unmatched)));
+        let signals = middleware::from_fn_with_state(Arc::new(RouteSignals::new(activity)), route_signals::observe);
         Self {
             // `with_state` turns the handlers into services once, instead of for each request.
-            with_fallback: router.with_state(()),
-            without_fallback: without_fallback.with_state(()),
+            with_fallback: router.layer(signals.clone()).with_state(()),
+            without_fallback: without_fallback.layer(signals).with_state(()),
             metrics: HandlerMetrics::with_rejections(PLATFORM, "router", activity),
         }
     }
@@ -119,7 +120,8 @@ impl ProgramRouter {
                     return live::with_events(answer).map(ListenerBody::Left);
                 }
                 if let Some(slots) = socket.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS) {
-                    response.extensions_mut().insert(slots);
+                    let counted = response.extensions_mut().remove::<OpenSocket>();
+                    response.extensions_mut().insert(slots.with_count(counted.map(|OpenSocket(count)| count)));
                 }
                 track_streaming(response, state.stopping.clone()).map(ListenerBody::Right)
             }
@@ -154,12 +156,7 @@ impl ProgramRouter {
         head.extensions.insert(ConnectInfo(SocketAddr::new(client, 0)));
         let request = Request::from_parts(head, axum::body::Body::from(body));
         // A router is always ready, so `poll_ready` is not needed.
-        let responding = async move { Service::call(&mut router, request).await };
-        match AssertUnwindSafe(responding).catch_unwind().await {
-            Ok(response) => response.into_response(),
-            // The panic hook has already reported the panic.
-            Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
-        }
+        Service::call(&mut router, request).await.into_response()
     }
 }
 

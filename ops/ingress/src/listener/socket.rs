@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
+use abide_engine::metrics::InFlight;
 use abide_engine::shutdown::Stop;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, DuplexStream, ReadBuf};
 use tokio::time::{sleep, timeout};
@@ -32,11 +33,17 @@ const GOING_AWAY: [u8; 4] = [0x88, 2, 0x03, 0xe9];
 #[derive(Clone)]
 pub(crate) struct SocketSlots {
     _held: Arc<[Reservation]>,
+    _counted: Option<Arc<InFlight>>,
 }
 
 impl SocketSlots {
     pub(crate) fn new(slots: impl Into<Arc<[Reservation]>>) -> Self {
-        Self { _held: slots.into() }
+        Self { _held: slots.into(), _counted: None }
+    }
+
+    /// Also keeps the socket in the metrics of its route.
+    pub(crate) fn with_count(self, counted: Option<Arc<InFlight>>) -> Self {
+        Self { _counted: counted, ..self }
     }
 }
 

@@ -101,6 +101,8 @@ pub(super) fn start(
     let (driver, events) =
         DriverHandle::for_drivers(config.sized_drivers().count(), config.limits.outstanding as usize);
     driver.activity().set_call_bytes(config.retention.recent_calls.bytes());
+    driver.activity().set_patience(config.handlers.problem_after);
+    super::habits::load(driver.activity(), &config.data);
     let runtimes = Runtimes::new(config.sized_drivers().workers())?;
     let health = Health::default();
     let caller = CallerSettings {
@@ -466,9 +468,11 @@ fn serve(
         runtime.spawn(crash_pause::expire(host.handle().containment().clone(), stop.clone())),
         runtime.spawn(engine.quota_usage().clone().measure(stop.clone())),
         runtime.spawn(engine.overview().clone().log_stranded(stop.clone())),
-        runtime.spawn(engine.overview().clone().watch_waits(stop.clone())),
+        runtime.spawn(engine.overview().clone().sweep_permits(stop.clone())),
+        runtime.spawn(super::habits::keep(driver.activity().clone(), config.data.clone(), stop.clone())),
         runtime.spawn(subscriptions::run(&engine, config, &stop)),
         runtime.spawn(DataDisk::new(config).watch(cluster.clone(), stop.clone())),
+        runtime.spawn(super::resources::watch(cluster.clone(), stop.clone())),
         runtime.spawn(archive::export_ages(cluster.clone(), identity.partitions, stop.clone())),
     ];
     let too_old = announce(engine.clone(), peers.clone(), config.cluster.join.clone(), node, info);

@@ -71,6 +71,14 @@ pub(crate) fn install_metrics() -> Result<PrometheusHandle, RecorderError> {
     let recorder = PrometheusBuilder::new().build_recorder();
     let handle = recorder.handle();
     Server::install_recorder(recorder)?;
+
+    let upkeep = handle.clone();
+    std::thread::spawn(move || {
+        loop {
+            std::thread::sleep(Duration::from_secs(5));
+            upkeep.run_upkeep();
+        }
+    });
     Ok(handle)
 }
 // ANCHOR_END: recorder

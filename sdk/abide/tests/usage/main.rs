@@ -48,6 +48,7 @@ mod ownership;
 mod permits;
 mod presence;
 mod private;
+mod problems;
 mod random_deploys;
 mod random_numbers;
 mod random_operations;

@@ -15,7 +15,7 @@ pub(crate) const NODES: usize = 3;
 const SEED: u64 = 1;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The virtual time after which a test counts as stuck.
-const TEST_TIMEOUT: Duration = Duration::from_secs(600);
+const TEST_TIMEOUT: Duration = Duration::from_mins(20);
 
 /// A cluster whose nodes are numbered from 0. Every node has a replica of each partition.
 pub(crate) struct Trio(SimulatedCluster);

@@ -12,6 +12,8 @@ use serde_json::Value;
 use super::{Prometheus, is_installed, ops};
 use crate::{app, kafka};
 
+const RUNBOOK_LINK: &str = "runbook_url: http://127.0.0.1:9070/ui/runbooks#";
+
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
@@ -47,6 +49,11 @@ fn rule_query(rule: &Value) -> String {
     let parts: Vec<_> = rule["query"].as_str().unwrap().rsplitn(3, ' ').collect();
     assert!(parts[0].parse::<f64>().is_ok() && ["<", ">", "=="].contains(&parts[1]), "{rule}");
     parts[2].to_owned()
+}
+
+fn rules_named<'a>(rules: &'a Value, name: &str) -> &'a Value {
+    let mut all = items(&rules["data"]["groups"]).flat_map(|group| items(&group["rules"]));
+    all.find(|rule| rule["name"] == name).unwrap()
 }
 
 async fn load(ingresses: Vec<Http>) {
@@ -93,12 +100,15 @@ async fn dashboards_and_rules_on_three_busy_nodes_have_data() {
     let mut queries: Vec<_> =
         items(&rules["data"]["groups"]).flat_map(|group| items(&group["rules"])).map(rule_query).collect();
     assert!(queries.len() > 20, "{rules}");
+    // A problem has a series only while it lasts. The drills cause them.
+    queries.retain(|query| !query.contains("abide_problem_age_seconds"));
     queries.retain(|query| broker.is_some() || !query.contains("abide_subscription_"));
     for name in ["overview", "services", "cluster", "storage"] {
         let text = fs::read_to_string(ops(&format!("grafana/{name}.json"))).unwrap();
         let found = dashboard_queries(&serde_json::from_str(&text).unwrap());
         assert!(found.len() > 10, "{name}");
-        queries.extend(found);
+        // The program has no routes of its own. The drills check their series.
+        queries.extend(found.into_iter().filter(|query| !query.contains("abide_route_")));
     }
     for query in queries {
         // The comparison drops NaN, which Grafana shows as no data.
@@ -107,13 +117,17 @@ async fn dashboards_and_rules_on_three_busy_nodes_have_data() {
     prometheus.becomes_positive("max(abide_pending_oldest_age_seconds)").await;
     load.abort();
 
-    for (place, alerts) in [(2, ["NodeAway", "OneNodeFromStandstill"]), (1, ["NodeNotReady", "PartitionWithoutLeader"])]
-    {
-        cluster.kill(place);
-        for alert in alerts {
-            prometheus.becomes_positive(&format!("ALERTS{{alertname=\"Abide{alert}\"}}")).await;
-        }
+    let alert = |name: &str| rule_query(rules_named(&rules, name));
+    let paused_for = prometheus.becomes_positive(&alert("AbideInvocationsPaused")).await;
+    cluster.kill(2);
+    for name in ["AbideNodeAway", "AbideOneNodeFromStandstill"] {
+        prometheus.becomes_positive(&alert(name)).await;
     }
+    cluster.kill(1);
+    prometheus.becomes_positive(r#"ALERTS{alertname="AbideNodeNotReady"}"#).await;
+    prometheus.becomes_positive(&format!("{} > 3", alert("AbidePartitionWithoutLeader"))).await;
+    // Neither the failover nor the lost quorum has solved the problem, or restarted its age.
+    assert!(prometheus.value(&alert("AbideInvocationsPaused")).await.unwrap() > paused_for + 3.0);
 }
 
 #[test]
@@ -132,10 +146,13 @@ fn problem_of_the_status_links_to_the_runbook_of_its_alert() {
         (ProblemKind::Duplicates, "AbideUniqueDuplicates"),
         (ProblemKind::SlowCall, "AbideThreadBlocked"),
         (ProblemKind::Silent, "AbideStepSilent"),
+        (ProblemKind::Overdue, "AbideHandlerOverdue"),
+        (ProblemKind::Schedule, "AbideScheduleFailing"),
+        (ProblemKind::Route, "AbideRouteFailing"),
     ] {
         let (_, rule) = rules.split_once(&format!("- alert: {alert}\n")).unwrap();
-        let runbook = rule.lines().find_map(|line| line.trim().strip_prefix("runbook: "));
-        assert_eq!(runbook, Some(kind.manual_page()), "{kind:?}");
+        let runbook = rule.lines().find_map(|line| line.trim().strip_prefix(RUNBOOK_LINK));
+        assert_eq!(runbook, kind.runbook(), "{kind:?}");
     }
 }
 
@@ -147,7 +164,7 @@ fn every_alert_has_a_runbook_section_and_a_passing_test() {
     };
     let alerts = names("prometheus/rules.yaml", "- alert: ");
     assert!(!alerts.is_empty());
-    assert_eq!(alerts, names("prometheus/rules.yaml", "runbook: ops/manual/src/operate/alerts.md#"));
+    assert_eq!(alerts, names("prometheus/rules.yaml", RUNBOOK_LINK));
     assert_eq!(alerts, names("prometheus/rules.test.yaml", "- alertname: "));
     assert_eq!(alerts, names("manual/src/operate/alerts.md", "## "));
     if is_installed() {

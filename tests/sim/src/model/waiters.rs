@@ -43,7 +43,8 @@ impl PartitionModel {
 
     pub(super) fn wake_chunk(&mut self, chunk: WaiterChunk) {
         for id in chunk.waiting {
-            let Some(inv) = self.invocations.get(&id).filter(|inv| is_waiter(inv, self.started_build, &mut Vec::new())) else {
+            let Some(inv) = self.invocations.get(&id).filter(|inv| is_waiter(inv, self.started_build, &mut Vec::new()))
+            else {
                 continue;
             };
             if let ModelStatus::BackingOff(due) = inv.status {

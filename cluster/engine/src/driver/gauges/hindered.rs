@@ -24,6 +24,8 @@ const RECOVERY_MS: u64 = 180_000;
 
 pub(super) struct HinderedInvocations {
     waiting_for_permit: WaitAges,
+    /// The longest period of a rate limit for which each handler has waited, in ms.
+    limit_periods: BTreeMap<HandlerName, u64>,
     /// The time of each is that of its latest failure, or the end of its pause before a retry.
     failing: WaitAges,
     /// The invocations whose rows are to be read, each with the time of its new failure.
@@ -36,6 +38,7 @@ impl Default for HinderedInvocations {
     fn default() -> Self {
         Self {
             waiting_for_permit: WaitAges::default(),
+            limit_periods: BTreeMap::new(),
             failing: WaitAges::default(),
             changed: BTreeMap::new(),
             next: Some(vec![Invocations::TAG]),
@@ -104,7 +107,14 @@ impl HinderedInvocations {
     fn classify(&mut self, id: InvocationId, row: &InvocationRow, failed_at: Option<Millis>) {
         let name = || row.target.as_ref().map(|target| HandlerName::new(&target.service, &target.handler));
         match permit_wait(row).and_then(|since| Some((name()?, since))) {
-            Some((name, since)) => self.waiting_for_permit.insert(id, name, since),
+            Some((name, since)) => {
+                let periods = row.permits.iter().filter(|claim| !claim.granted).map(|claim| claim.request.limit.per_ms);
+                let period_ms = periods.max().unwrap_or_default();
+                if period_ms > self.limit_periods.get(&name).copied().unwrap_or_default() {
+                    self.limit_periods.insert(name.clone(), period_ms);
+                }
+                self.waiting_for_permit.insert(id, name, since);
+            }
             None => self.waiting_for_permit.remove(id),
         }
         let failed_at = match row.status {
@@ -122,6 +132,8 @@ impl HinderedInvocations {
             let counts = handlers.entry(wait.name.clone()).or_default();
             counts.waiting_for_permit += wait.count;
             counts.note_wait(wait.since);
+            let period_ms = self.limit_periods.get(wait.name).copied().unwrap_or_default();
+            counts.limit_period_ms = counts.limit_period_ms.max(period_ms);
         }
         for wait in self.failing.handlers() {
             let recovered = wait.count_before(Millis(now.0.saturating_sub(RECOVERY_MS)));

@@ -9,8 +9,10 @@ use abide_model::view::RawView;
 use super::counts::InvocationCounts;
 use super::hindered::HinderedInvocations;
 use super::letters::LetterCounts;
+use super::oldest::{OldestStarted, STARTED};
 use super::pending::OldestPending;
 use super::postponed::PostponedCount;
+use super::schedules::ScheduleRuns;
 use crate::activity::UnfinishedByHandler;
 use crate::clock;
 
@@ -21,6 +23,8 @@ pub(super) struct LeaderScans {
     pending: OldestPending,
     postponed: PostponedCount,
     letters: LetterCounts,
+    started: OldestStarted,
+    schedules: ScheduleRuns,
 }
 
 /// The sums of all handlers.
@@ -47,13 +51,20 @@ impl LeaderScans {
         for (name, count) in pending {
             let counts = handlers.entry(name.clone()).or_default();
             counts.waiting_for_key += count;
+            counts.total += count;
             if let Some(since) = ages.get(name) {
                 counts.note_wait(*since);
+                counts.note_due(*since);
             }
         }
         for (name, count) in self.counts.by_handler(StatusKind::Paused) {
             handlers.entry(name.clone()).or_default().paused += count;
         }
+        for (name, count) in STARTED.into_iter().flat_map(|status| self.counts.by_handler(status)) {
+            handlers.entry(name.clone()).or_default().total += count;
+        }
+        self.started.refresh(view, handlers);
+        self.schedules.refresh(view, handlers);
 
         self.hindered.read_changed(view);
         self.hindered.add_to(handlers, clock::now());

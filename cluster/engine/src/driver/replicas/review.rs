@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::{Replicas, evidence};
 use crate::cluster::wire::ReplicaStatus;
-use crate::cluster::{LastStatus, node_of};
+use crate::cluster::{LastStatus, Symptom, node_of};
 use crate::driver::disk::Disk;
 use crate::driver::fatal::Fatal;
 
@@ -124,6 +124,7 @@ impl Replicas {
             HashVerdict::Sound => None,
             HashVerdict::Disputed { index } => {
                 self.metrics.diverged(id);
+                self.cluster.observe(Symptom::Divergence);
                 tracing::error!(
                     partition = %id, index,
                     "replicas differ, and no hash has a majority; compare them before trusting either"
@@ -132,6 +133,7 @@ impl Replicas {
             }
             HashVerdict::Wrong { index, .. } if is_needed(replica, &members, others, stays) => {
                 self.metrics.diverged(id);
+                self.cluster.observe(Symptom::Divergence);
                 tracing::error!(partition = %id, index, "this replica has diverged, and is kept while the quorum needs it");
                 None
             }
@@ -141,6 +143,7 @@ impl Replicas {
                     "this replica differs from the majority and will be rebuilt"
                 );
                 self.metrics.diverged(id);
+                self.cluster.observe(Symptom::Divergence);
                 Some(index)
             }
         }

@@ -13,8 +13,8 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Indexes, count_rejection, refused};
-use crate::cluster::ObjectSignal;
 use crate::cluster::wire::{PartitionScan, PeerRequest, PeerResponse};
+use crate::cluster::{ObjectSignal, Symptom};
 use crate::driver::{IndexView, Query};
 use crate::engine::read::LeaderRead;
 use crate::request::{EngineError, Freshness};
@@ -54,6 +54,11 @@ impl LeaderRead for PartitionScan {
 }
 
 impl Indexes {
+    fn count_unready(&self) {
+        count_rejection("not_ready");
+        self.0.router.cluster().observe(Symptom::UnreadyIndex);
+    }
+
     /// Returns the result of each read, once the index is ready in all of them.
     pub(super) async fn read_ready(
         &self,
@@ -65,7 +70,7 @@ impl Indexes {
             let opens: Vec<_> = reads.iter().map(|read| self.open(scan, read)).collect();
             let results = self.run_scans(scan, try_join_all(opens).await?).await?;
             if let Some(rename) = results.iter().find_map(|result| result.hidden_by.as_ref()) {
-                count_rejection("not_ready");
+                self.count_unready();
                 return Err(renamed(scan, rename));
             }
             if results.iter().all(|result| result.source() != ScanSource::Unready) {
@@ -79,7 +84,7 @@ impl Indexes {
                 deadline = Instant::now();
             }
             if Instant::now() >= deadline {
-                count_rejection("not_ready");
+                self.count_unready();
                 return Err(not_ready(scan, &results));
             }
             sleep(READY_PAUSE).await;

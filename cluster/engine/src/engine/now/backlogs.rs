@@ -6,38 +6,39 @@ use abide_api::{Backlog, HandlerNow, Now, ProblemKind, ProblemRow, Severity, Sta
 use abide_model::id::Millis;
 
 use super::command;
+use super::norms::Norms;
 use crate::activity::{GROWTH_PERIODS, HandlerName, UnfinishedReport};
 
 /// A shorter wait, in ms, is not worth a note.
 const NOTE_MS: u64 = 10_000;
-/// A longer wait, in ms, is a problem unless the backlog ends within [`DRAIN_HOURS_MAX`]. The alert `AbideQueueGrowing`
-/// has the same thresholds.
-const WARNING_MS: u64 = 300_000;
-const DRAIN_HOURS_MAX: f64 = 6.0;
-/// A younger backlog is a problem if it has grown by this many invocations in every period, as in the alert. A busy
-/// healthy queue often grows by fewer.
+/// A backlog is a problem if it has grown by this many invocations in every period. A busy healthy queue often grows by
+/// fewer.
 const PERIOD_GROWTH_MIN: i64 = 5;
-/// Its longest wait must also have grown by more than this many ms.
-const WAIT_GROWTH_MS_MIN: u64 = 40_000;
+/// Its longest wait must also have grown by more than this fraction of `handlers.problem_after`.
+const WAIT_GROWTH_DIVISOR: u64 = 8;
 
 /// The sums of all nodes for one handler.
+#[derive(Default)]
 struct HandlerWork {
     backlog: Backlog,
-    growth_per_hour: Option<f64>,
     growth_by_period: [i64; GROWTH_PERIODS],
     since_without_growth: Time,
+    limit_period_ms: u64,
+    /// The longest time for which the queue for slots has stood still on one node.
+    slots_still_ms: u64,
     failing: u64,
 }
 
 impl HandlerWork {
-    fn grows_steadily(&self) -> bool {
+    fn grows_steadily(&self, patience_ms: u64) -> bool {
         let wait_growth_ms = self.since_without_growth.0.0.saturating_sub(self.backlog.since.0.0);
-        wait_growth_ms > WAIT_GROWTH_MS_MIN && self.growth_by_period.iter().all(|growth| *growth >= PERIOD_GROWTH_MIN)
+        wait_growth_ms > patience_ms / WAIT_GROWTH_DIVISOR
+            && self.growth_by_period.iter().all(|growth| *growth >= PERIOD_GROWTH_MIN)
     }
 }
 
 /// Adds the counts to the handlers of `now`, and their problems to its rows. Returns the rows of backlogs.
-pub(super) fn add(now: &mut Now, reports: &[UnfinishedReport]) -> Vec<ProblemRow> {
+pub(super) fn add(now: &mut Now, reports: &[UnfinishedReport], norms: &Norms) -> Vec<ProblemRow> {
     let mut rows = Vec::new();
     for (name, work) in sum(reports, now.at) {
         // The counts may be a second older than the tables, which have no work of this handler any more.
@@ -47,7 +48,7 @@ pub(super) fn add(now: &mut Now, reports: &[UnfinishedReport]) -> Vec<ProblemRow
         };
         handler.failing = work.failing;
         handler.backlog = Some(work.backlog).filter(|backlog| backlog.total() > 0);
-        rows.extend(backlog_row(&name, &work, now.at));
+        rows.extend(backlog_row(&name, &work, norms, now.at));
         if work.failing > 0 {
             let is_running = handler.counts.contains_key(&Status::Running);
             report_failing(&mut now.problems, &name, work.failing, is_running);
@@ -61,10 +62,8 @@ fn sum(reports: &[UnfinishedReport], now: Time) -> BTreeMap<HandlerName, Handler
     for report in reports {
         let work = handlers.entry(HandlerName::new(&report.service, &report.handler)).or_insert(HandlerWork {
             backlog: Backlog { since: now, ..Backlog::default() },
-            growth_per_hour: Some(0.0),
-            growth_by_period: [0; GROWTH_PERIODS],
             since_without_growth: now,
-            failing: 0,
+            ..HandlerWork::default()
         });
         work.backlog.key += report.waiting_for_key;
         work.backlog.slot += report.waiting_for_slot;
@@ -75,27 +74,37 @@ fn sum(reports: &[UnfinishedReport], now: Time) -> BTreeMap<HandlerName, Handler
         for (sum, more) in work.growth_by_period.iter_mut().zip(&report.growth_by_period) {
             *sum += more;
         }
-        work.growth_per_hour = work.growth_per_hour.zip(report.growth_per_hour).map(|(sum, more)| sum + more);
+        if report.waiting_for_slot > 0 {
+            let waited_ms = now.0.0.saturating_sub(or_now(report.since).0.0);
+            work.slots_still_ms = work.slots_still_ms.max(report.slots_still_ms.unwrap_or(waited_ms).min(waited_ms));
+        }
+        work.limit_period_ms = work.limit_period_ms.max(report.limit_period_ms);
         work.failing += report.failing;
     }
     handlers
 }
 
-fn backlog_row(name: &HandlerName, work: &HandlerWork, now: Time) -> Option<ProblemRow> {
+/// The module `standstill` judges the queues of single keys and limits.
+fn backlog_row(name: &HandlerName, work: &HandlerWork, norms: &Norms, now: Time) -> Option<ProblemRow> {
     let HandlerName { service, handler } = name;
     let backlog = work.backlog;
     let waited_ms = now.0.0.saturating_sub(backlog.since.0.0);
-    if backlog.total() == 0 || waited_ms < NOTE_MS {
+    if backlog.total() == 0 || waited_ms < NOTE_MS.min(norms.patience_ms) {
         return None;
     }
-    let is_lasting = work.growth_per_hour.is_some_and(|growth| backlog.total() as f64 + growth * DRAIN_HOURS_MAX > 0.0);
-    let is_problem = work.grows_steadily() || (is_lasting && waited_ms > WARNING_MS);
-    let outlook = match work.growth_per_hour {
-        _ if work.grows_steadily() => "; the backlog grows",
-        Some(growth) if is_problem && growth > 0.0 => "; the backlog grows",
-        Some(_) if is_problem => "; at this pace, the backlog lasts over six hours",
-        Some(growth) if growth < 0.0 => "; the backlog shrinks",
-        _ => "",
+
+    // New arrivals can keep a queue at its length, but each end frees a slot.
+    let without_end_ms = norms.now.0.saturating_sub(norms.habits_of(name).outcomes.latest().0);
+    let still_ms = work.slots_still_ms.min(without_end_ms);
+    let expected_ms = work.limit_period_ms.max(norms.declared_ms(name).unwrap_or_default());
+    let largest = [(backlog.key, "key"), (backlog.slot, "slot"), (backlog.permit, "permit")].into_iter().max()?.1;
+    let (severity, detail, outlook, lasted_ms) = if still_ms > norms.allowance_ms(name) {
+        (Severity::Warning, "slot", "; no slot becomes free", waited_ms)
+    } else if work.grows_steadily(norms.patience_ms) && waited_ms > expected_ms {
+        // The growth has reached into the earliest period.
+        (Severity::Warning, largest, "; the backlog grows", waited_ms.max(norms.patience_ms))
+    } else {
+        (Severity::Note, largest, "", waited_ms)
     };
     let status = match backlog {
         Backlog { slot: 0, permit: 0, .. } => "status=pending ",
@@ -105,11 +114,12 @@ fn backlog_row(name: &HandlerName, work: &HandlerWork, now: Time) -> Option<Prob
     let filter = format!("{status}service={service} handler={handler}");
     Some(ProblemRow {
         kind: ProblemKind::Backlog,
-        severity: if is_problem { Severity::Warning } else { Severity::Note },
+        severity,
+        detail: Some(detail.to_owned()),
         name: format!("{service}/{handler}"),
         cause: format!("invocations wait: {}{outlook}", backlog.breakdown()),
         count: backlog.total(),
-        since: Some(backlog.since),
+        since: Some(Time(Millis(now.0.0.saturating_sub(lasted_ms)))),
         action: Some(if backlog.permit > backlog.key + backlog.slot {
             "abide limits list".to_owned()
         } else {
@@ -152,6 +162,8 @@ fn report_failing(rows: &mut Vec<ProblemRow>, name: &HandlerName, count: u64, is
 
 #[cfg(test)]
 mod tests {
+    use abide_sdk::Registry;
+
     use super::*;
 
     const NOW_MS: u64 = 1_000_000;
@@ -162,32 +174,29 @@ mod tests {
         Now { at: Time(Millis(NOW_MS)), handlers: vec![handler], ..Now::default() }
     }
 
-    fn report(waited_ms: u64, growth_per_hour: Option<f64>) -> UnfinishedReport {
+    fn report(waited_ms: u64) -> UnfinishedReport {
         UnfinishedReport {
             service: "S".into(),
             handler: "h".into(),
             waiting_for_slot: 600,
             since: Some(NOW_MS - waited_ms),
-            growth_per_hour,
             ..UnfinishedReport::default()
         }
     }
 
+    fn add(now: &mut Now, reports: &[UnfinishedReport]) -> Vec<ProblemRow> {
+        super::add(now, reports, &Norms::new([].into_iter(), Registry::builder().build(), 300_000, Millis(NOW_MS)))
+    }
+
     #[test]
-    fn backlog_is_a_warning_only_if_it_is_old_and_does_not_drain() {
+    fn queue_for_slots_is_a_warning_only_if_it_stands_still_on_a_node() {
         let severity = |reports: &[UnfinishedReport]| add(&mut now(), reports).pop().map(|row| row.severity);
-        assert_eq!(severity(&[report(9_000, Some(50.0))]), None);
-        assert_eq!(severity(&[report(299_000, Some(50.0))]), Some(Severity::Note));
-        for (growth, expected) in [
-            (Some(50.0), Severity::Warning),
-            (Some(0.0), Severity::Warning),
-            (Some(-99.0), Severity::Warning),
-            (Some(-101.0), Severity::Note),
-            (None, Severity::Note),
-        ] {
-            assert_eq!(severity(&[report(301_000, growth)]), Some(expected), "{growth:?}");
-        }
-        assert_eq!(severity(&[report(301_000, Some(50.0)), report(0, Some(-300.0))]), Some(Severity::Note));
+        let moving = UnfinishedReport { slots_still_ms: Some(299_000), ..report(900_000) };
+        assert_eq!(severity(&[report(9_000)]), None);
+        assert_eq!(severity(&[report(299_000)]), Some(Severity::Note));
+        assert_eq!(severity(&[report(301_000)]), Some(Severity::Warning));
+        assert_eq!(severity(std::slice::from_ref(&moving)), Some(Severity::Note));
+        assert_eq!(severity(&[moving, report(301_000)]), Some(Severity::Warning));
     }
 
     #[test]
@@ -195,22 +204,24 @@ mod tests {
         let grown = |growths: [i64; GROWTH_PERIODS], earlier_wait_ms: u64| UnfinishedReport {
             growth_by_period: growths.into(),
             since_without_growth: Some(NOW_MS - earlier_wait_ms),
-            ..report(150_000, Some(900.0))
+            ..report(150_000)
         };
         let severity = |reports: &[UnfinishedReport]| add(&mut now(), reports)[0].severity;
 
-        assert_eq!(severity(&[grown([45, 45, 45, 9], 15_000)]), Severity::Warning);
-        assert_eq!(severity(&[grown([3; 4], 15_000), grown([2; 4], 0)]), Severity::Warning, "the nodes add up");
-        assert_eq!(severity(&[grown([45, 45, 45, 0], 0)]), Severity::Note, "a burst may still be arriving");
-        assert_eq!(severity(&[grown([-9, 45, 45, 45], 0)]), Severity::Note, "a burst drains");
-        assert_eq!(severity(&[grown([4; 4], 0)]), Severity::Note, "a few slow jobs have met");
-        assert_eq!(severity(&[grown([45; 4], 120_000)]), Severity::Note, "the service keeps up with more work");
+        assert_eq!(severity(&[grown([45, 45, 9], 15_000)]), Severity::Warning);
+        assert_eq!(severity(&[grown([3; 3], 15_000), grown([2; 3], 0)]), Severity::Warning, "the nodes add up");
+        assert_eq!(severity(&[grown([45, 45, 0], 0)]), Severity::Note, "a burst may still be arriving");
+        assert_eq!(severity(&[grown([-9, 45, 45], 0)]), Severity::Note, "a burst drains");
+        assert_eq!(severity(&[grown([4; 3], 0)]), Severity::Note, "a few slow jobs have met");
+        assert_eq!(severity(&[grown([45; 3], 120_000)]), Severity::Note, "the service keeps up with more work");
+        let limited = UnfinishedReport { limit_period_ms: 600_000, ..grown([45; 3], 0) };
+        assert_eq!(severity(&[limited]), Severity::Note, "the limit's period is not over");
     }
 
     #[test]
     fn invocations_that_fail_in_long_attempts_get_a_warning() {
         let mut now = now();
-        add(&mut now, &[UnfinishedReport { failing: 2, ..report(0, None) }]);
+        add(&mut now, &[UnfinishedReport { failing: 2, ..report(0) }]);
         assert_eq!((now.handlers[0].failing, now.handlers[0].backlog.unwrap().slot), (2, 600));
         assert_eq!((now.problems[0].kind, now.problems[0].severity), (ProblemKind::Failing, Severity::Warning));
     }

@@ -3,29 +3,25 @@
 //! A search starts from the keys with a queue, the full limits, and the oldest suspended flows of each handler. It
 //! skips a limit with more than 1,000 holders. Such a limit counts as stalled if it has waiters and its first 1,000
 //! holders have kept their permits for a minute. A search that reaches its bounds applies that rule to all full limits.
-//! The metric does not count stalled limits.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use abide_api::input::quote;
 use abide_api::{ProblemKind, ProblemRow, Severity, Time, Why};
 use abide_inspect::{self as inspect, Blocked, Deadlock, Reading, WaitGraph, Waiter};
-use abide_macros::boxed;
 use abide_model::id::{Millis, ObjectId, PartitionId};
 use abide_model::permit::{LimitId, LimitRow};
 use abide_model::table::Awaiting;
 use abide_model::view::{RawView, RowKey};
 use futures_util::future::join_all;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::Overview;
 use super::READ_TIMEOUT;
 use crate::clock;
 use crate::cluster::Route;
-use crate::metrics;
-use crate::shutdown::Stop;
 
 /// The time without a change after which a wait can be part of a deadlock, in ms.
 const SETTLED_MS: u64 = 1_000;
@@ -39,97 +35,21 @@ const STALLED_MS: u64 = 60_000;
 const STALL_CHECKS_MAX: usize = 32;
 /// Maximum links in the `why` of a deadlock.
 const LINKS_MAX: usize = 32;
-/// The bounds of a search for `/now`, which a client awaits.
-const QUICK_SEARCH: SearchBounds = SearchBounds { waiters: 5_000, time: Duration::from_secs(1) };
-/// The bounds of a search for the metric.
-const FULL_SEARCH: SearchBounds = SearchBounds { waiters: 50_000, time: Duration::from_secs(20) };
-/// The pause between two searches for the metric.
-const SEARCH_INTERVAL: Duration = Duration::from_secs(30);
-/// Time after the start at which a node first searches. By then it usually leads its partitions.
-const FIRST_SEARCH_DELAY: Duration = Duration::from_secs(3);
-
-#[derive(Clone, Copy)]
-struct SearchBounds {
-    waiters: usize,
-    time: Duration,
-}
+/// The bounds of a search, which a client awaits.
+const WAITERS_MAX: usize = 5_000;
+const SEARCH_TIME: Duration = Duration::from_secs(1);
 
 pub(super) struct StuckWaits {
     pub(super) deadlocks: Vec<ProblemRow>,
     pub(super) stalled_limits: Vec<ProblemRow>,
     pub(super) closed_limits: Vec<ProblemRow>,
+    /// The limits that have waiters and no free permit.
+    pub(super) full_limits: Vec<(LimitId, LimitRow)>,
 }
 
 impl Overview {
     /// Searches from the limits of `partitions`, and from the keys of `queues`, which are sorted by descending length.
     pub(super) async fn stuck_waits(&self, partitions: Vec<PartitionId>, queues: &[(ObjectId, u64)]) -> StuckWaits {
-        self.search_waits(partitions, queues, QUICK_SEARCH).await
-    }
-
-    /// Keeps the metrics of deadlocks, overdue turns and duplicates current until `stop` is requested. Also frees the
-    /// permits that a restore has left without a holder.
-    #[boxed]
-    pub async fn watch_waits(self, stop: Stop) {
-        let rounds = async {
-            metrics::set_deadlocks(0);
-            metrics::set_overdue_turns(0);
-            metrics::set_duplicates(0);
-            sleep(FIRST_SEARCH_DELAY).await;
-            let mut swept = BTreeSet::new();
-            loop {
-                self.sweep_permits(&mut swept).await;
-                metrics::set_deadlocks(self.count_deadlocks().await);
-                let led = self.led_partitions();
-                metrics::set_overdue_turns(self.overdue_turns(&led).await.len());
-                if let Some(rows) = self.duplicate_problems(&led).await {
-                    metrics::set_duplicates(rows.iter().map(|row| row.count).sum());
-                }
-                sleep(SEARCH_INTERVAL).await;
-            }
-        };
-        tokio::select! {
-            () = stop.requested() => {}
-            () = rounds => {}
-        }
-    }
-
-    /// Counts the deadlocks that block work in the partitions that this node leads.
-    #[boxed]
-    pub async fn count_deadlocks(&self) -> usize {
-        let led = self.led_partitions();
-        let mut queues = Vec::new();
-        for partition in &led {
-            queues.extend(self.tally(*partition).await.unwrap_or_default().queues(usize::MAX));
-        }
-        self.search_waits(led, &queues, FULL_SEARCH).await.deadlocks.len()
-    }
-
-    fn led_partitions(&self) -> Vec<PartitionId> {
-        let partitions = (0..self.router.partitions()).map(PartitionId);
-        partitions.filter(|partition| self.router.cluster().route(*partition) == Route::Here).collect()
-    }
-
-    /// Checks each led partition once, because a restore is always followed by the start of a node.
-    async fn sweep_permits(&self, swept: &mut BTreeSet<PartitionId>) {
-        for partition in self.led_partitions() {
-            if swept.contains(&partition) {
-                continue;
-            }
-            // The next round retries a partition that cannot be read.
-            let Ok(released) = self.limits.release_orphaned_permits(partition).await else { continue };
-            swept.insert(partition);
-            if released > 0 {
-                tracing::info!(%partition, released, "released permits whose holders have ended");
-            }
-        }
-    }
-
-    async fn search_waits(
-        &self,
-        partitions: Vec<PartitionId>,
-        queues: &[(ObjectId, u64)],
-        bounds: SearchBounds,
-    ) -> StuckWaits {
         let settled = Millis(clock::now().0.saturating_sub(SETTLED_MS));
         let suspended = join_all(partitions.iter().map(|id| self.inspect_briefly(*id, inspect::long_suspended))).await;
         let limits: Vec<_> = join_all(partitions.iter().map(|id| self.full_limits(*id))).await.concat();
@@ -140,8 +60,8 @@ impl Overview {
         queues.iter().rev().for_each(|(object, _)| graph.add(Waiter::Key(object.clone())));
         limits.iter().for_each(|(id, row)| graph.add(Waiter::limit(&id.spec(row))));
 
-        let deadline = Instant::now() + bounds.time;
-        for _ in 0..bounds.waiters / WAITERS_PER_ROUND {
+        let deadline = Instant::now() + SEARCH_TIME;
+        for _ in 0..WAITERS_MAX / WAITERS_PER_ROUND {
             let open = graph.take_open(WAITERS_PER_ROUND);
             if open.is_empty() || Instant::now() >= deadline {
                 break;
@@ -166,6 +86,7 @@ impl Overview {
             deadlocks: graph.deadlocks().into_iter().map(deadlock_row).collect(),
             stalled_limits: join_all(checks).await.into_iter().flatten().collect(),
             closed_limits: closed_rows(&limits),
+            full_limits: limits,
         }
     }
 
@@ -178,6 +99,7 @@ impl Overview {
         (granted.plus(STALLED_MS) <= clock::now()).then(|| ProblemRow {
             kind: ProblemKind::Deadlock,
             severity: Severity::Warning,
+            detail: Some("possible".to_owned()),
             name: id.name.clone(),
             cause: "the limit is full, and its holders have not changed for a minute; the search for a cycle did not \
                     cover them, so check whether they wait for this limit"
@@ -251,6 +173,8 @@ impl Overview {
 
 fn deadlock_row(deadlock: Deadlock) -> ProblemRow {
     let first = deadlock.links.first().cloned().unwrap_or_default();
+    let service = first.target.split_once('/').map(|(service, _)| service.to_owned());
+    let handler = first.target.rsplit_once('/').map(|(_, handler)| handler.to_owned());
     ProblemRow {
         kind: ProblemKind::Deadlock,
         severity: Severity::Bad,
@@ -259,6 +183,8 @@ fn deadlock_row(deadlock: Deadlock) -> ProblemRow {
         count: deadlock.links.len() as u64,
         since: Some(deadlock.since),
         action: Some(format!("abide inv cancel {}", first.invocation_id)),
+        service,
+        handler,
         why: Some(Why::new(deadlock.links.into_iter().take(LINKS_MAX).collect())),
         ..ProblemRow::default()
     }

@@ -1,4 +1,4 @@
-//! Reports invocations that ended with a failure: high rates of faults, dead letters and failing schedules.
+//! Reports invocations that ended with a failure: high rates of faults, handlers that only fail, and dead letters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +7,9 @@ use abide_api::{ProblemKind, ProblemRow, Severity, Time};
 use abide_inspect::Fault;
 use abide_model::id::{Millis, NodeId};
 
-use super::command;
-use crate::activity::{FINE_MS, HandlerActivity, UnfinishedReport};
+use super::norms::{Norms, onset};
+use super::{command, concerns};
+use crate::activity::{FINE_MS, HandlerActivity, HandlerName, Streak, UnfinishedReport};
 
 /// A failure rate covers at least this many ms. It extends further back until it covers [`CALLS_MIN`] calls.
 const WINDOW_MS_MIN: u64 = 60_000;
@@ -17,14 +18,14 @@ const CALLS_MIN: u64 = 20;
 const FAILURES_MIN: u64 = 5;
 const WARNING_PERCENT: u64 = 20;
 const BAD_PERCENT: u64 = 50;
-/// Refusals are never a problem, but this share of them is worth a note.
+/// No share of refusals is a problem by itself, but this one is worth a note.
 const REFUSED_PERCENT: u64 = 50;
 /// Characters shown of a failure message.
 const MESSAGE_MAX: usize = 200;
 
 #[derive(Clone, Copy, Default)]
 struct FailureRate {
-    /// The invocations that ended without a cancellation, as in the alert `AbideHandlerFailing`.
+    /// The invocations that ended without a cancellation.
     ended: u64,
     failed: u64,
     /// The age of the earliest failure, rounded down to whole slots.
@@ -79,6 +80,8 @@ pub(super) fn rates(reports: &[(NodeId, HandlerActivity)], now: Time) -> Vec<Pro
         let (rate, severity, ending, message) = if let Some((rate, place)) = faults {
             let severity = if rate.reaches(BAD_PERCENT) { Severity::Bad } else { Severity::Warning };
             (rate, severity, format!("{place} failed"), &total.last_failure)
+        } else if let Some(rate) = FailureRate::above(WARNING_PERCENT, &total, &total.undecoded) {
+            (rate, Severity::Warning, " had an argument that does not decode".to_owned(), &total.last_refusal)
         } else {
             let rate = FailureRate::above(REFUSED_PERCENT, &total, &total.failed)?;
             (rate, Severity::Note, " were refused by the handler".to_owned(), &total.last_refusal)
@@ -103,6 +106,53 @@ pub(super) fn rates(reports: &[(NodeId, HandlerActivity)], now: Time) -> Vec<Pro
         })
     });
     rows.collect()
+}
+
+/// Adds the handlers that only fail to the `rows` of [`rates`]. A handler in `reported` has a more precise problem.
+pub(super) fn add_streaks(
+    rows: &mut Vec<ProblemRow>,
+    reports: &[(NodeId, HandlerActivity)],
+    reported: &[&ProblemRow],
+    norms: &Norms,
+) {
+    for (name, habits) in &norms.habits {
+        let Streak { length, is_fault, .. } = habits.outcomes;
+        if !habits.outcomes.is_incident(norms.now, norms.patience_ms) {
+            continue;
+        }
+        let since = Some(Time(onset(&habits.outcomes)));
+        if let Some(known) = rows.iter_mut().find(|row| row.severity < Severity::Note && concerns(row, name)) {
+            known.since = known.since.min(since);
+            continue;
+        }
+        if reported.iter().any(|row| concerns(row, name)) {
+            continue;
+        }
+
+        let HandlerName { service, handler } = name;
+        let own =
+            reports.iter().map(|(_, report)| report).filter(|it| it.service == *service && it.handler == *handler);
+        let mut messages = own.map(|report| if is_fault { &report.last_failure } else { &report.last_refusal });
+        let example =
+            messages.find(|message| !message.is_empty()).map(|message| format!(", one with “{}”", shortened(message)));
+        let calls =
+            if length == 1 { "the last call has".to_owned() } else { format!("the last {length} calls have all") };
+        let filter = format!("result=failure service={service} handler={handler}");
+        rows.retain(|note| !concerns(note, name));
+        rows.push(ProblemRow {
+            kind: ProblemKind::FailureRate,
+            severity: Severity::Warning,
+            name: format!("{service}/{handler}"),
+            cause: format!("{calls} failed{}", example.unwrap_or_default()),
+            count: length,
+            since,
+            action: Some(command("list", &filter)),
+            service: Some(service.clone()),
+            handler: Some(handler.clone()),
+            filter: Some(filter),
+            ..ProblemRow::default()
+        });
+    }
 }
 
 /// Merges the dead letters of all partitions into one row for each service.
@@ -144,25 +194,14 @@ pub(super) fn name_handlers(rows: &mut [ProblemRow], reports: &[UnfinishedReport
         if !handlers.is_empty() {
             row.cause = row.cause.replacen("messages", &format!("messages to {}", handlers.join(", ")), 1);
         }
+        if handlers.len() > 1 {
+            row.handlers = handlers.iter().map(|handler| (*handler).to_owned()).collect();
+        }
         if let [only] = handlers[..] {
             row.handler = Some(only.to_owned());
             row.action = row.action.take().map(|action| format!("{action} --handler {}", quote(only)));
         }
     }
-}
-
-pub(super) fn schedules(faults: Vec<Fault>) -> Vec<ProblemRow> {
-    let rows = faults.into_iter().map(|Fault { name, count, since, message, .. }| ProblemRow {
-        kind: ProblemKind::Schedule,
-        severity: Severity::Warning,
-        cause: format!("the schedule's last run failed: {}", shortened(&message)),
-        count,
-        since,
-        action: Some(format!("abide schedules describe {}", quote(&name))),
-        name,
-        ..ProblemRow::default()
-    });
-    rows.collect()
 }
 
 pub(super) fn shortened(message: &str) -> String {
@@ -178,14 +217,7 @@ mod tests {
 
     #[test]
     fn dropped_letters_of_all_partitions_are_summed() {
-        let fault = |dropped| Fault {
-            name: "Mail".into(),
-            count: 1,
-            dropped,
-            since: None,
-            was_declared: false,
-            message: "no".into(),
-        };
+        let fault = |dropped| Fault { name: "Mail".into(), count: 1, dropped, since: None, message: "no".into() };
         assert!(letters(vec![fault(0), fault(300), fault(7)])[0].cause.ends_with("so far: 307"));
         assert!(letters(vec![fault(0)])[0].cause.ends_with("“no”"));
     }
@@ -224,6 +256,20 @@ mod tests {
         };
         let rows = rates(&[(NodeId(1), report.clone()), (NodeId(2), report)], Time::default());
         assert_eq!(rows[0].cause, "6 of the last 20 calls failed");
+    }
+
+    #[test]
+    fn arguments_that_do_not_decode_are_a_warning() {
+        let counts = vec![30];
+        let report = HandlerActivity {
+            ended: vec![100],
+            failed: counts.clone(),
+            undecoded: counts,
+            ..HandlerActivity::default()
+        };
+        let row = rates(&[(NodeId(1), report)], Time::default()).remove(0);
+        assert_eq!(row.severity, Severity::Warning);
+        assert_eq!(row.cause, "30 of the last 100 calls had an argument that does not decode");
     }
 
     #[test]

@@ -8,11 +8,16 @@ use super::{Overview, ROWS_MAX, quoted, rejections, truncated};
 use crate::engine::NodeCall;
 
 impl Overview {
+    /// Drops the rows of requests that a hold rejects, because a reader needs only the hold.
+    pub fn hide_repeats(now: &mut Now) {
+        let holds: Vec<_> = now.problems.iter().filter(|row| row.kind == ProblemKind::Hold).cloned().collect();
+        now.problems.retain(|row| !holds.iter().any(|hold| rejections::is_caused_by(row, hold)));
+    }
+
     /// Adds the problems that [`Self::stored_work`] omits.
     pub fn add_faulty_code(&self, now: &mut Now) {
         now.problems.extend(self.holds.copy_mark().as_deref().map(copy_row));
         let holds: Vec<_> = self.holds.list().iter().map(hold_row).collect();
-        now.problems.retain(|row| !holds.iter().any(|hold| rejections::is_caused_by(row, hold)));
         let calls = self.holds.slow_calls().iter().map(call_row).collect();
         for mut rows in [holds, calls] {
             rows.sort_by_key(|row| row.severity);
@@ -62,9 +67,16 @@ fn hold_row(stored: &stored::Hold) -> ProblemRow {
         }
         (HoldKind::Paused | HoldKind::Unknown, _) => format!("stored work waits until you run `{resume}`"),
     };
+    let detail = match hold.cause {
+        HoldKind::Quarantined => "quarantined",
+        HoldKind::Stuck => "stuck",
+        HoldKind::Restored => "restored",
+        HoldKind::Paused | HoldKind::Unknown => "paused",
+    };
     ProblemRow {
         kind: ProblemKind::Hold,
         severity: if hold.cause.is_intended() { Severity::Warning } else { Severity::Bad },
+        detail: Some(detail.to_owned()),
         name: hold.subject(),
         cause: hold.condition(),
         since: Some(hold.since),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use abide_api::{Cause, Now, ProblemKind, ProblemRow, Severity, Time, Trouble, TroubleKind, Why};
 use abide_inspect::{self as inspect, HeldKey};
 use abide_model::id::{ObjectId, PartitionId, PartitionKey};
+use abide_model::protocol::REQUESTED_WAIT_METADATA;
 use abide_model::table::StatusKind;
 use futures_util::future::join_all;
 
@@ -22,9 +23,10 @@ const RUNS_MAX_MS: u64 = 10_000;
 type Queue = (ObjectId, u64);
 
 impl Overview {
-    /// Adds the problems of `queues`, which are sorted by descending length.
-    pub(super) async fn add_held_keys(&self, now: &mut Now, queues: Vec<Queue>) {
-        let (mut keys, unread) = self.holders(queues).await;
+    /// Adds the problems of `queues`, which are sorted by descending length. Returns their holders.
+    pub(super) async fn add_held_keys(&self, now: &mut Now, queues: Vec<Queue>) -> Vec<HeldKey> {
+        let (holders, unread) = self.holders(queues).await;
+        let mut keys = holders.clone();
         keys.retain(|key| !merge_into_holder(now, key));
         keys.sort_by_key(|key| Reverse(key.waiting));
         let troubles = join_all(keys.iter().take(QUEUES_MAX).map(|key| self.held_trouble(key))).await;
@@ -51,6 +53,7 @@ impl Overview {
                 ..ProblemRow::default()
             });
         }
+        holders
     }
 
     /// Describes postponed transactions, unless their wait has only just begun.
@@ -130,6 +133,11 @@ impl Overview {
             kind: ProblemKind::Held,
             severity: match &why.last()?.cause {
                 Cause::Cycle => Severity::Bad,
+                Cause::Retry { failure: Some(failure), .. }
+                    if failure.metadata.contains_key(REQUESTED_WAIT_METADATA) =>
+                {
+                    Severity::Note
+                }
                 cause if cause.is_trouble() => Severity::Warning,
                 _ => Severity::Note,
             },

@@ -18,7 +18,7 @@ const OVERDUE_MS: u64 = 2 * PART_WAIT_MS;
 
 impl Overview {
     /// Skips partitions that do not respond.
-    pub(super) async fn overdue_turns(&self, partitions: &[PartitionId]) -> Vec<UndecidedTurn> {
+    async fn overdue_turns(&self, partitions: &[PartitionId]) -> Vec<UndecidedTurn> {
         let now = clock::now();
         let scans = join_all(partitions.iter().map(|id| self.scan_pages(*id, inspect::prepared_turns))).await;
         scans.into_iter().flatten().flatten().filter(|turn| turn.since.plus(OVERDUE_MS) <= now).collect()

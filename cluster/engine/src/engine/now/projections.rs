@@ -59,8 +59,10 @@ fn problem(projection: &ProjectionSummary, uptime: Duration) -> Option<ProblemRo
     let lag = Duration::from_millis(projection.lag_ms);
     let is_behind = lag >= LAG_MAX;
     let error = projection.last_error.as_deref().unwrap_or_default();
+    let detail = if projection.status == ProjectionStatus::Unattended { "unattended" } else { "behind" };
     let row = |severity, state: &str, action: &str| ProblemRow {
         severity,
+        detail: Some(detail.to_owned()),
         ..warning(&projection.service, format!("the projection into {} {state}", projection.sink), action.to_owned())
     };
     Some(match projection.status {

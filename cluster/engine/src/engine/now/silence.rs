@@ -5,6 +5,9 @@ use abide_host::containment::SilentStep;
 use abide_model::id::Millis;
 use abide_remote::SilentHandler;
 
+use super::norms::Norms;
+use crate::activity::HandlerName;
+
 /// Returns this node's reports, one for each handler.
 pub(super) fn own(steps: Vec<SilentStep>, deployments: Vec<SilentHandler>, now: Millis) -> Vec<SilentHandler> {
     let native = steps.into_iter().map(|step| SilentHandler {
@@ -20,24 +23,25 @@ pub(super) fn own(steps: Vec<SilentStep>, deployments: Vec<SilentHandler>, now: 
 }
 
 /// Returns one row for each handler in the reports of all nodes.
-pub(super) fn rows(reports: impl Iterator<Item = SilentHandler>, now: Time) -> Vec<ProblemRow> {
-    SilentHandler::merge_all(reports).into_iter().map(|report| row(report, now)).collect()
+pub(super) fn rows(reports: impl Iterator<Item = SilentHandler>, norms: &Norms, now: Time) -> Vec<ProblemRow> {
+    SilentHandler::merge_all(reports).into_iter().map(|report| row(report, norms, now)).collect()
 }
 
-fn row(report: SilentHandler, Time(now): Time) -> ProblemRow {
+fn row(report: SilentHandler, norms: &Norms, Time(now): Time) -> ProblemRow {
     let SilentHandler { service, handler, requests, invocation, silent_ms, hint, step } = report;
+    let is_overdue = silent_ms > norms.allowance_ms(&HandlerName::new(&service, &handler));
     let describe = format!("`abide inv describe {invocation}`");
     let cause = match &step {
         Some(step) => format!("step `{step}` has run for over a minute without a result or a timeout"),
         None => format!("the deployment has sent nothing within the inactivity timeout: {hint}"),
     };
     let action = match step {
-        Some(_) => format!("check what it waits for, and {describe}; use `cx.timeout` if steps take this long"),
+        Some(_) => format!("check what it waits for, and {describe}; declare `overdue_after` if steps take this long"),
         None => format!("check the process and {describe}; raise the timeout if steps take this long"),
     };
     ProblemRow {
         kind: ProblemKind::Silent,
-        severity: Severity::Warning,
+        severity: if is_overdue { Severity::Warning } else { Severity::Note },
         name: format!("{service}/{handler}"),
         cause,
         count: requests,

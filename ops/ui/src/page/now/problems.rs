@@ -70,12 +70,21 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Html {
         ProblemKind::Held => "Blocked",
         ProblemKind::Backlog => "Backlog",
         ProblemKind::Rejected => "Rejected",
+        ProblemKind::Overdue => "Overdue",
+        ProblemKind::Route => "Route",
         ProblemKind::Unknown => "Problem",
     };
+    let badge = widget::badge(tone(problem.severity), kind);
     html! {
         tr {
             td class="title" { (name(problem)) }
-            td title={ "Manual: " (problem.kind.manual_page()) } { (widget::badge(tone(problem.severity), kind)) }
+            td title={ "Manual: " (problem.kind.manual_page()) } {
+                @if let Some(anchor) = problem.kind.runbook() {
+                    a href={ "/ui/runbooks#" (anchor) } { (badge) }
+                } @else {
+                    (badge)
+                }
+            }
             td class="wide" { (explanation(problem)) }
             td {
                 @if let Some(unit) = problem.counted_unit() { (text::count(problem.count, unit)) }
@@ -89,9 +98,12 @@ fn row(visit: &Visit, problem: &ProblemRow) -> Html {
 
 /// A single blocked key leads to its object, because the cause already links to the holder.
 fn name(problem: &ProblemRow) -> Html {
-    // A limit has no page.
+    // Limits and routes have no page.
     if is_stalled_limit(problem) {
         return html! { "Limit " (problem.name) };
+    }
+    if problem.kind == ProblemKind::Route {
+        return html! { (problem.name) };
     }
     if (problem.kind, problem.count) == (ProblemKind::Held, 1)
         && let Some((object, _)) = problem.name.rsplit_once('/')
@@ -135,7 +147,7 @@ fn has_advice(kind: ProblemKind) -> bool {
     use ProblemKind::{Cluster, Duplicates, Index, Projection, StaleSchedule, StateWithoutCode, WorkWithoutCode};
     matches!(kind, Cluster | Duplicates | Index | Projection | StateWithoutCode | WorkWithoutCode | StaleSchedule)
         || matches!(kind, ProblemKind::Hold | ProblemKind::SlowCall | ProblemKind::Silent)
-        || matches!(kind, ProblemKind::CutOff | ProblemKind::Rejected)
+        || matches!(kind, ProblemKind::CutOff | ProblemKind::Rejected | ProblemKind::Route)
 }
 
 fn destination(problem: &ProblemRow) -> Address {
@@ -192,6 +204,7 @@ fn actions(visit: &Visit, problem: &ProblemRow) -> Html {
                 (widget::more(html! { (all(Cancel, "Cancel all")) (all(Kill, "Kill all")) }))
             }
         }
+        (ProblemKind::Route, ..) => html! {},
         _ => html! { a class="button" href=(destination(problem)) { "Inspect" } },
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use abide_model::command::Next;
 use abide_model::id::Millis;
 use abide_model::limits::FAILURE_MESSAGE_BYTES_MAX;
-use abide_model::protocol::{Code, Failure, NotificationId, RawMessage};
+use abide_model::protocol::{Code, Failure, Metadata, NotificationId, REQUESTED_WAIT_METADATA, RawMessage};
 use abide_model::retries::{COUNTED_STEPS_MAX, RetryWake, SHARED_RETRIES_MAX, StepRetries, StepRetry};
 use abide_model::table::Awaiting;
 
@@ -78,7 +78,8 @@ impl Replay {
         schedule.unstored.push(completion);
         schedule.failed.insert((due, completion));
         schedule.deadlines.insert((due.min(now.plus(UNREPORTED_MS_MAX).0), completion));
-        let step = StepRetry { completion, failures, due, message: failure.message, shared_from: 0 };
+        let is_requested = after.is_some() && due != StepRetry::NEVER;
+        let step = StepRetry { completion, failures, due, message: failure.message, shared_from: 0, is_requested };
         schedule.steps.insert(completion, step);
     }
 
@@ -184,7 +185,10 @@ impl Replay {
         };
 
         let shown = newly_failed.unwrap_or(earliest);
-        let failure = Failure::new(500, if shown.message.is_empty() { OMITTED_MESSAGE } else { &shown.message });
+        let mut failure = Failure::new(500, if shown.message.is_empty() { OMITTED_MESSAGE } else { &shown.message });
+        if shown.is_requested {
+            failure.metadata.push(Metadata { key: REQUESTED_WAIT_METADATA.to_owned(), value: "true".to_owned() });
+        }
         self.failures.set_reported(shown.failures);
 
         let awaiting = self.ops.awaiting().and_then(|all| self.permits.polls.without_unpolled(all));

@@ -5,9 +5,13 @@
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::SystemTime;
 
 use abide::Limit;
 use abide::prelude::*;
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::get;
 
 const PROVIDER: Limit = Limit::concurrency("provider", 1);
 const VAN: Limit = Limit::concurrency("van", 1);
@@ -16,6 +20,9 @@ const MONTH: Duration = Duration::from_hours(30 * 24);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Polls in one step. Short steps count as progress, however long a test takes.
 const POLLS_PER_STEP: u32 = 40;
+
+/// Two minutes at the pace of the drills.
+const POLLING_TIME: Duration = Duration::from_secs(4);
 
 /// Keeps an attempt running until the test creates the file `gate`.
 async fn work_until(cx: &Flow, gate: PathBuf) -> Result<(), Terminal> {
@@ -107,6 +114,49 @@ impl Shop {
         step.await
     }
 
+    /// Passes on the status with which a provider refuses the program's key.
+    fn verify(&self, _cx: &mut Turn, is_revoked: bool) -> Result<(), Terminal> {
+        if is_revoked { Err(Terminal::new(401, "the key is revoked")) } else { Ok(()) }
+    }
+
+    async fn confirm(&self, cx: &mut Flow, is_lost: bool) -> Result<(), Terminal> {
+        if is_lost {
+            let (_id, webhook) = cx.awakeable::<()>();
+            webhook.await?;
+        }
+        Ok(())
+    }
+
+    #[handler(overdue_after = "1s")]
+    async fn archive(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.sleep(MONTH).await
+    }
+
+    fn invoice(&self, _cx: &mut Turn) -> Result<(), Terminal> {
+        Err(Terminal::new(500, "the ledger is missing"))
+    }
+
+    async fn export(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.sleep(MONTH).await
+    }
+
+    async fn offer(&self, cx: &mut Flow, is_taken: bool) -> Result<(), Terminal> {
+        if !is_taken {
+            let (_id, answer) = cx.awakeable::<()>();
+            cx.timeout(Duration::from_millis(20), answer).await??;
+        }
+        Ok(())
+    }
+
+    async fn poll(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        let ready_at = cx.now() + POLLING_TIME;
+        let step = cx.run("unbounded-result", || async move {
+            let is_ready = SystemTime::now() >= SystemTime::from(ready_at);
+            if is_ready { Ok(()) } else { Err(StepError::retry_in(POLLING_TIME / 8, "not ready")) }
+        });
+        step.await
+    }
+
     async fn reserve(&self, cx: &mut Flow) -> Result<(), Terminal> {
         cx.sleep(MONTH).await?;
         Ok(())
@@ -142,5 +192,7 @@ impl Till {
 
 pub(crate) fn serve() -> ExitCode {
     let release = std::env::var("E2E_RELEASE").unwrap_or_default();
-    abide::Server::builder().release(release).bind::<Shop>().bind::<Till>().serve()
+    let page = get(async |Path(key): Path<String>| assert!(!key.ends_with("broken"), "the template is missing"));
+    let server = abide::Server::builder().release(release).bind::<Shop>().bind::<Till>();
+    server.router(|_| Router::new().route("/page/{key}", page)).serve()
 }

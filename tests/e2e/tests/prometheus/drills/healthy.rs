@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::site::{Program, Sample, Site, total};
+use super::site::{NATIVE, Program, Sample, Site, total};
 use super::timeline::SCRAPES_PER_MINUTE;
 
 const WEEK: Duration = Duration::from_hours(7 * 24);
@@ -59,7 +59,7 @@ pub(super) fn open_gates(site: &Site, scrape: usize) {
 }
 
 /// Sends the requests of 15 s: 30 % of the withdrawals are refused, 3 % of the mails are retried, and every
-/// reservation is cancelled.
+/// reservation is cancelled. Also, 30 % of the offers lapse, and jobs that poll overlap.
 pub(super) async fn send_requests(site: &Site, Program { shop, .. }: Program, scrape: usize) {
     let withdrawal = site.call(format!("{shop}/withdraw"), json!(scrape % 10 >= 3));
 
@@ -74,6 +74,13 @@ pub(super) async fn send_requests(site: &Site, Program { shop, .. }: Program, sc
         site.accepted(|| site.admin().request(Method::PATCH, &format!("/invocations/{id}/cancel"))).await;
     };
     tokio::join!(withdrawal, mails, reservation);
+
+    if shop == NATIVE.shop {
+        site.call(format!("{shop}/offer"), json!(scrape % 10 >= 3)).await;
+        if scrape.is_multiple_of(SCRAPES_PER_MINUTE) {
+            site.send(&format!("/{shop}/poll/send"), Value::Null).await;
+        }
+    }
 }
 
 /// Checks that the metrics of nodes that ran since the first scrape show the quiet drills for what they are.

@@ -26,8 +26,22 @@ pub(super) enum Symptom {
     Retries,
     Paused,
     DeadLetters,
-    Backlog { waits_for: &'static str },
-    Rejected { status: &'static str },
+    Backlog {
+        waits_for: &'static str,
+    },
+    Rejected {
+        status: &'static str,
+    },
+    Overdue {
+        detail: &'static str,
+    },
+    Schedule {
+        detail: &'static str,
+    },
+    /// Its incident has an empty service.
+    Route {
+        status: &'static str,
+    },
 }
 
 impl Incident {
@@ -39,8 +53,11 @@ impl Incident {
             Symptom::Retries => format!("AbideInvocationsRetrying {labels}"),
             Symptom::Paused => format!("AbideInvocationsPaused {labels}"),
             Symptom::DeadLetters => format!("AbideDeadLetters {labels}"),
-            Symptom::Backlog { waits_for } => format!("AbideQueueGrowing {labels} waits_for={waits_for}"),
-            Symptom::Rejected { status } => format!("AbideRequestsRejected {labels} status={status}"),
+            Symptom::Backlog { waits_for } => format!("AbideQueueGrowing detail={waits_for} {labels}"),
+            Symptom::Rejected { status } => format!("AbideRequestsRejected detail={status} {labels}"),
+            Symptom::Overdue { detail } => format!("AbideHandlerOverdue detail={detail} {labels}"),
+            Symptom::Schedule { detail } => format!("AbideScheduleFailing detail={detail} {labels}"),
+            Symptom::Route { status } => format!("AbideRouteFailing detail={status} handler={}", self.handler),
         }
     }
 
@@ -48,25 +65,26 @@ impl Incident {
         let names_handler = match &row.handler {
             Some(handler) => handler == self.handler,
             // A service has one row for the dead letters of all its handlers.
-            None => row.kind == ProblemKind::DeadLetters && row.cause.contains(self.handler),
+            None => row.handlers.iter().any(|handler| handler == self.handler),
         };
-        row.service.as_deref() == Some(self.service) && names_handler
+        row.service.as_deref().unwrap_or_default() == self.service && names_handler
     }
 
     pub(super) fn is_reported_by(&self, row: &ProblemRow) -> bool {
         let is_warning = row.severity != Severity::Note;
+        let is_warning_of = |kind, detail| row.kind == kind && is_warning && row.detail.as_deref() == Some(detail);
         let describes_it = match self.symptom {
             Symptom::Faults => row.kind == ProblemKind::FailureRate && is_warning,
             Symptom::Retries => row.kind == ProblemKind::Failing && is_warning,
             Symptom::Paused => row.kind == ProblemKind::Paused && is_warning,
             Symptom::DeadLetters => row.kind == ProblemKind::DeadLetters && is_warning,
-            // The status measures real time, in which a drill's backlog is young and only a note.
-            Symptom::Backlog { waits_for } => row.kind == ProblemKind::Backlog && row.cause.contains(waits_for),
+            Symptom::Backlog { waits_for } => is_warning_of(ProblemKind::Backlog, waits_for),
             // The row of a hold stands for the requests that it rejects.
             Symptom::Rejected { status: "503" } => row.kind == ProblemKind::Hold && is_warning,
-            Symptom::Rejected { status } => {
-                row.kind == ProblemKind::Rejected && is_warning && row.cause.contains(status)
-            }
+            Symptom::Rejected { status } => is_warning_of(ProblemKind::Rejected, status),
+            Symptom::Overdue { detail } => is_warning_of(ProblemKind::Overdue, detail),
+            Symptom::Schedule { detail } => is_warning_of(ProblemKind::Schedule, detail),
+            Symptom::Route { status } => is_warning_of(ProblemKind::Route, status),
         };
         describes_it && self.concerns(row)
     }
@@ -98,6 +116,15 @@ pub(super) fn expected(program: Program) -> Vec<Incident> {
     if program == NATIVE {
         incidents.push(shop("encode", Symptom::Backlog { waits_for: "slot" }));
         incidents.push(shop("deliver", Symptom::Backlog { waits_for: "permit" }));
+        // The kind of code does not matter for these.
+        incidents.extend([
+            shop("verify", Symptom::Faults),
+            shop("confirm", Symptom::Overdue { detail: "stalled" }),
+            shop("archive", Symptom::Overdue { detail: "declared" }),
+            shop("invoice", Symptom::Schedule { detail: "failed" }),
+            shop("export", Symptom::Schedule { detail: "skipped" }),
+            Incident { service: "", handler: "GET /page/{key}", symptom: Symptom::Route { status: "500" } },
+        ]);
     }
     incidents
 }
@@ -138,6 +165,12 @@ pub(super) async fn begin(site: &Site, program: Program) {
         site.send(&format!("/{shop}/{handler}/send"), Value::Null).await;
     }
     site.abide(&format!("pause {shop}/search"));
+    if program == NATIVE {
+        site.send(&format!("/{shop}/archive/send"), Value::Null).await;
+        site.abide(&format!("schedules create unbounded-night {shop}/invoice --every 24h"));
+        site.abide("schedules trigger unbounded-night");
+        site.abide(&format!("schedules create unbounded-export {shop}/export --every 1s --overlap skip"));
+    }
 
     send_backlogs(site, program, MAILBOX_MAX).await;
     // The mailbox is full with or without this one, depending on whether the first audit has left it.
@@ -153,6 +186,11 @@ pub(super) async fn send_requests(site: &Site, program: Program, place: usize, h
     }
 
     let ingress = &site.cluster.node(place).ingress;
+    if program == NATIVE {
+        site.call(format!("{shop}/verify"), json!(has_begun)).await;
+        site.send(&format!("/{shop}/confirm/send"), json!(has_begun)).await;
+        ingress.get(&format!("/page/unbounded-{}", if has_begun { "broken" } else { "page" })).expect().await;
+    }
     let profile = ingress.post(&format!("/{shop}/profile"));
     let requests = [
         site.with_token(ingress.json(&format!("/{shop}/render"), has_begun)),
@@ -162,13 +200,4 @@ pub(super) async fn send_requests(site: &Site, program: Program, place: usize, h
         if has_begun { profile } else { site.with_token(profile) },
     ];
     join_all(requests.map(Sent::expect)).await;
-}
-
-/// Repeats the requests that get 401 or 429. The status covers a real minute, which may include the `successes` before
-/// the incidents, and needs over 90 % of rejections.
-pub(super) async fn outnumber_successes(site: &Site, Program { shop, till }: Program, successes: usize) {
-    for _ in 0..10 * successes {
-        site.ingress().post(&format!("/{shop}/profile")).expect().await;
-        site.call(format!("{till}/unbounded-audits/count"), Value::Null).await;
-    }
 }

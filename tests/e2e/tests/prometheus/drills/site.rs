@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::block_in_place;
 
+use super::timeline::PROBLEM_AFTER;
 use crate::app;
 use crate::deployments::{self, Service};
 use crate::ordinary_day::ABIDE;
@@ -37,7 +38,8 @@ impl Sample {
     fn parse(line: &str) -> Self {
         let (series, value) = line.rsplit_once(' ').unwrap();
         let (name, labels) = series.split_once('{').unwrap_or((series, ""));
-        let pairs = labels.trim_end_matches("\"}").split("\",").filter_map(|pair| pair.split_once("=\""));
+        let pairs =
+            labels.strip_suffix("\"}").unwrap_or_default().split("\",").filter_map(|pair| pair.split_once("=\""));
         let labels = pairs.map(|(label, text)| (label.to_owned(), text.to_owned())).collect();
         Self { name: name.to_owned(), labels, value: value.parse().unwrap() }
     }
@@ -73,7 +75,7 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// The nodes require tokens. Their retries are as much faster as the time of the rules.
+    /// The nodes require tokens. Their retries and judgements are as much faster as the time of the rules.
     pub(super) fn plan() -> Plan {
         Plan::new(app("drills"))
             .env("ABIDE_PARTITIONS", "4")
@@ -81,6 +83,7 @@ impl Site {
             .env("ABIDE_RETRY__INITIAL_INTERVAL", "17ms")
             .env("ABIDE_RETRY__MAX_INTERVAL", "2s")
             .env("ABIDE_RETRY__MAX_ATTEMPTS", "0")
+            .env("ABIDE_HANDLERS__PROBLEM_AFTER", PROBLEM_AFTER)
             .env("RUST_BACKTRACE", "0")
     }
 

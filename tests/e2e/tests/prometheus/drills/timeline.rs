@@ -15,10 +15,11 @@ use crate::prometheus::ops;
 const PACE: Duration = Duration::from_millis(500);
 const INTERVAL_SECONDS: usize = 15;
 pub(super) const SCRAPES_PER_MINUTE: usize = 60 / INTERVAL_SECONDS;
-/// The gauges that measure how long the drills' invocations have waited.
-const AGES: [&str; 2] = ["abide_handler_backlog_age_seconds", "abide_pending_oldest_age_seconds"];
-/// A test machine may have a slow disk, which is no fault of the program.
-const IGNORED: &str = "abide_disk_slow";
+/// The nodes' default of five minutes, at that pace.
+pub(super) const PROBLEM_AFTER: &str = "10s";
+const PROBLEM_AGE: &str = "abide_problem_age_seconds";
+/// A test machine may have a slow disk or a lagging replica, which is no fault of the program.
+const IGNORED_DETAILS: [&str; 2] = ["slow-disk", "replica-lag"];
 
 pub(super) struct Timeline {
     rules: String,
@@ -48,11 +49,14 @@ impl Timeline {
 
         for place in site.cluster.running() {
             for Sample { name, labels, value } in site.metrics(place).await {
-                if name == IGNORED || !self.rules.contains(&name) {
+                let is_ignored = labels.get("detail").is_some_and(|detail| IGNORED_DETAILS.contains(&detail.as_str()));
+                if is_ignored || !self.rules.contains(&name) {
                     continue;
                 }
-                let value = if AGES.contains(&name.as_str()) { self.compress_age(value) } else { value };
-                let labels: String = labels.iter().map(|(label, text)| format!(",{label}={text:?}")).collect();
+                let value = if name == PROBLEM_AGE { self.compress_age(value) } else { value };
+                // Like Prometheus, it drops empty labels.
+                let labels = labels.iter().filter(|(_, text)| !text.is_empty());
+                let labels: String = labels.map(|(label, text)| format!(",{label}={text:?}")).collect();
                 let series = format!("{name}{{job=\"abide\",instance=\"node-{place}\"{labels}}}");
                 self.series.entry(series).or_default().insert(number, value);
             }
