@@ -24,6 +24,7 @@ mod kafka_clusters;
 mod limits;
 #[cfg(test)]
 mod manual;
+mod monitoring;
 mod output;
 mod paging;
 mod parallel;
@@ -198,6 +199,9 @@ enum CliCommand {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "SETTINGS")]
         settings: Vec<OsString>,
     },
+    /// Print the Prometheus rules or a Grafana dashboard. It needs no running node.
+    #[command(subcommand)]
+    Monitoring(monitoring::MonitoringCommand),
     /// Print a shell completion script.
     Completions {
         /// The shell.
@@ -277,6 +281,7 @@ fn run(global: Global, command: CliCommand) -> Result<(), CliError> {
         CliCommand::Audit(args) => audit::run(&context, args),
         CliCommand::Quotas(command) => quotas::run(&context, command),
         CliCommand::Snapshot(command) => snapshots::run(&context, command),
+        CliCommand::Monitoring(command) => monitoring::run(&context, &command),
         CliCommand::Login => login::login(&context),
         CliCommand::Logout { all } => login::logout(&context, all),
         CliCommand::Serve { .. } | CliCommand::Completions { .. } => Ok(()),

@@ -7,5 +7,6 @@ mod control;
 mod credentials;
 mod fake;
 mod manage;
+mod monitoring;
 mod outcome;
 mod rollout;
