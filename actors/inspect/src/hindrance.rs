@@ -26,10 +26,11 @@ pub fn keeps_failing(row: &InvocationRow) -> bool {
         return is_backing_off && passing_obstacle(row).is_none();
     }
     let is_requested = row.last_failure.as_ref().is_some_and(|failure| failure.fact(REQUESTED_WAIT_METADATA).is_some());
-    let mut steps = row.retries.iter().flat_map(|retries| &retries.steps);
-    let has_failing_step = steps.any(|step| step.failures >= FAILURES_MIN && !step.is_requested);
+    let steps = || row.retries.iter().flat_map(|retries| &retries.steps);
+    let has_failing_step = steps().any(|step| step.failures.saturating_sub(step.polls) >= FAILURES_MIN);
+    let failures = steps().fold(row.failures, |failures, step| failures.saturating_sub(step.polls));
     let lacks_code = is_backing_off && row.awaits_code;
-    lacks_code || has_failing_step || (row.failures >= FAILURES_MIN && !is_requested)
+    lacks_code || has_failing_step || (failures >= FAILURES_MIN && !is_requested)
 }
 
 /// Returns the start of an invocation's longest wait for a permit.
@@ -70,6 +71,16 @@ mod tests {
         let steps = vec![StepRetry { failures: 3, ..StepRetry::default() }];
         let retries = Some(Box::new(StepRetries { steps, wake: None }));
         assert!(keeps_failing(&InvocationRow { retries, ..row(Status::Running(Empty {})) }));
+    }
+
+    #[test]
+    fn step_keeps_failing_only_from_the_third_failure_after_its_last_poll() {
+        let failed = |polls: &[u32]| {
+            let step = |polls: &u32| StepRetry { failures: 9, polls: *polls, ..StepRetry::default() };
+            let retries = Some(Box::new(StepRetries { steps: polls.iter().map(step).collect(), wake: None }));
+            keeps_failing(&InvocationRow { retries, failures: 9, ..row(Status::BackingOff(1)) })
+        };
+        assert_eq!([failed(&[9]), failed(&[7]), failed(&[6]), failed(&[9, 0])], [false, false, true, true]);
     }
 
     #[test]

@@ -92,7 +92,7 @@ impl World {
                 self.failed_attempts += 1;
                 false
             }
-            Effect::WaitChanged { .. } => false,
+            Effect::WaitChanged { .. } | Effect::LongStep { .. } => false,
             Effect::Completed { target, origin, .. } => {
                 **origin = Default::default();
                 self.ended.push(std::mem::take(target));

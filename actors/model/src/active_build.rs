@@ -31,16 +31,20 @@ pub struct StartedBuildRow {
     /// The fingerprint of the program.
     #[prost(fixed64, tag = "1")]
     pub build: u64,
-    /// The nonce of the latest restore that has lost messages, or 0.
+    /// Changes with each restore that has lost messages, and when the same build requests other limits.
     #[prost(fixed64, tag = "2")]
-    pub restore: u64,
+    pub salt: u64,
+    /// Whether this leader has not yet changed the salt. It does so only once, because a program may compute another
+    /// limit in every attempt.
+    #[prost(bool, tag = "3")]
+    pub may_rescan: bool,
 }
 
 impl StartedBuildRow {
-    /// Returns a number that changes with each deploy and each lossy restore, or 0 if the build is unknown.
+    /// Returns a number that changes with each deploy and each salt, or 0 if the build is unknown.
     #[must_use]
     pub fn mark(&self) -> u64 {
-        if self.build == 0 { 0 } else { self.build ^ self.restore }
+        if self.build == 0 { 0 } else { self.build ^ self.salt }
     }
 }
 

@@ -65,6 +65,12 @@ pub enum Effect {
         service: String,
         handler: String,
     },
+    /// A step has ended after long. The leader learns from it how long the steps of a handler may be silent.
+    LongStep {
+        service: String,
+        handler: String,
+        took_ms: u32,
+    },
     /// An invocation has begun or ended a wait for a permit, or is about to be retried.
     WaitChanged {
         invocation: InvocationId,

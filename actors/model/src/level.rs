@@ -74,5 +74,5 @@ pub const KEY_WAITS: u8 = LEVEL_17;
 /// Clients can join an object, and the leader reports its [occupancy](crate::occupancy). The previous release lacks
 /// the requests and the command.
 pub const PRESENCE: u8 = LEVEL_17;
-/// A step's retry records [whether the step has asked for it](crate::retries::StepRetry::is_requested).
+/// A step's retry records [when the step last asked for one](crate::retries::StepRetry::polls).
 pub const REQUESTED_WAITS: u8 = LEVEL_17;

@@ -31,9 +31,9 @@ pub struct StepRetry {
     /// often, and `due` is their latest due time. A step's own entry overrules it.
     #[prost(uint32, tag = "5")]
     pub shared_from: u32,
-    /// Whether the step has asked for this wait, as when it polls. Since level 17.
-    #[prost(bool, tag = "6")]
-    pub is_requested: bool,
+    /// The value of `failures` when the step last asked for its wait, as when it polls. Since level 17.
+    #[prost(uint32, tag = "6")]
+    pub polls: u32,
 }
 
 impl StepRetry {

@@ -264,7 +264,8 @@ impl Activity {
             };
             let gauges = counts.gauges(now);
             // The judgement of its queue decides whether that is a problem.
-            if Millis::of(gauges.longest_wait * EXPLAINING_WAIT_DIVISOR) > self.patience_ms() {
+            let is_paced = counts.limit_period_ms > 0;
+            if is_paced || Millis::of(gauges.longest_wait * EXPLAINING_WAIT_DIVISOR) > self.patience_ms() {
                 lock(&recent.state).habits.pace.length = 0;
             }
             recent.signals().set(gauges);
@@ -387,6 +388,10 @@ impl Recent {
 
     pub(crate) fn declare(&self, overdue_after: Option<Duration>) {
         lock(&self.state).declared = overdue_after;
+    }
+
+    pub(crate) fn long_step_ended(&self, took_ms: u32) {
+        lock(&self.state).habits.record_long_step(took_ms);
     }
 
     pub(crate) fn attempt_failed(&self) {

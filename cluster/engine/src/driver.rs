@@ -690,6 +690,7 @@ impl Driver {
             }
             Effect::AttemptStopped { invocation } => attempts.end(invocation),
             Effect::AttemptFailed { service, handler, .. } => requests.count_failed_attempt(&service, &handler),
+            Effect::LongStep { service, handler, took_ms } => requests.count_long_step(&service, &handler, took_ms),
             Effect::WaitChanged { .. } => {}
             Effect::TurnRejected { object, activation } => {
                 requests.void_activation(activation);

@@ -17,6 +17,6 @@ pub(crate) fn outdate_waiters(
     nonce: u64,
 ) -> Result<(), RestoreError> {
     update::<StartedBuilds>(store, partition, |_, (), row| {
-        Ok(vec![put::<StartedBuilds>(&(), &StartedBuildRow { restore: nonce, ..row })])
+        Ok(vec![put::<StartedBuilds>(&(), &StartedBuildRow { salt: nonce, ..row })])
     })
 }

@@ -120,11 +120,11 @@ impl StepError {
     /// other retries, it raises no alert, so a step can poll this way.
     #[must_use]
     pub fn retry_in(delay: Duration, message: impl fmt::Display) -> Self {
-        Self::with_wait(Some(RetryAfter::Delay(delay)), message)
+        Self::with_wait(Some(RetryAfter::Poll(delay)), message)
     }
 
     /// Like [`StepError::retry_in`], for the value of a `Retry-After` header: seconds or an HTTP date. A missing or
-    /// invalid value leaves the delay to the retry policy.
+    /// invalid value leaves the delay to the retry policy. A provider that keeps refusing this way raises an alert.
     #[must_use]
     pub fn retry_after(header: Option<impl AsRef<[u8]>>, message: impl fmt::Display) -> Self {
         Self::with_wait(header.and_then(|value| RetryAfter::parse(value.as_ref())), message)

@@ -9,6 +9,8 @@ const WAIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RetryAfter {
+    /// The step's own choice, as when it polls. The others come from a header, with which a provider refuses.
+    Poll(Duration),
     Delay(Duration),
     Date(Millis),
 }
@@ -28,7 +30,7 @@ impl RetryAfter {
     /// Returns the earliest time of the next attempt, for a step that failed at `now`.
     pub(crate) fn due(self, now: Millis) -> Millis {
         let requested = match self {
-            Self::Delay(delay) => now + delay,
+            Self::Poll(delay) | Self::Delay(delay) => now + delay,
             Self::Date(date) => date,
         };
         requested.min(now + WAIT_MAX)

@@ -37,7 +37,7 @@ mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use abide_model::active_build::ActiveBuildRow;
+use abide_model::active_build::{ActiveBuildRow, StartedBuildRow};
 use abide_model::collection::CollectionId;
 use abide_model::command::{
     Access, Attach, Body, Command, Deliver, Entry, Form, Holder, Invoke, OutboxBody, OutboxMessage, Outcome, Response,
@@ -85,8 +85,8 @@ pub(crate) struct PartitionModel {
     /// Whether the leader has announced its end.
     is_leaving: bool,
     pub(crate) active_build: Option<ActiveBuildRow>,
-    /// The build of the latest admitted leader that named one, or 0.
-    started_build: u64,
+    /// The build of the latest admitted leader that named one.
+    started_build: StartedBuildRow,
     /// The terms whose leaders were admitted, with the builds that they named.
     pub(crate) started_terms: BTreeMap<u64, Option<u64>>,
     /// By invocation: the number of its failures, cut-offs, orders and unplanned losses of a leader.

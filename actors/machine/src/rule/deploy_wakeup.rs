@@ -3,7 +3,7 @@
 //! - Flows that wait for permits, since [`history::PERMIT_RECOVERY`]. Only their code knows their limits. A woken flow
 //!   repeats its requests, so a changed limit applies although no new flow arrives. An unchanged request keeps its place
 //!   in the queue. A failover within one build wakes only one flow for each limit and chunk, because the program's
-//!   configuration may still have changed the number.
+//!   configuration may still have changed. If that flow requests anything else, all flows wake.
 //! - Invocations that wait for code, since [`history::CODE_WAKES`].
 //! - Flows that have freed their key under another build. A mended condition may hold although the object never changes
 //!   again. A failover within one build leaves these flows alone.
@@ -13,9 +13,9 @@
 use std::collections::BTreeSet;
 
 use abide_model::active_build::StartedBuildRow;
-use abide_model::id::{InvocationId, Millis};
+use abide_model::id::{InvocationId, Millis, PartitionKey};
 use abide_model::level;
-use abide_model::permit::LimitId;
+use abide_model::permit::{LimitId, PermitClaim};
 use abide_model::table::{
     Expiries, Expiry, ExpiryKey, Group, InvocationRow, Invocations, StartedBuilds, Status, StatusKind, Table, TimerKey,
     Timers,
@@ -33,6 +33,7 @@ const READ_ROWS_MAX: usize = 1_024;
 const WOKEN_MAX: usize = 128;
 /// The pause between two chunks, in ms. It leaves the handlers time for other work.
 const PAUSE_MS: u64 = 100;
+const LOWEST_ID: InvocationId = InvocationId { partition_key: PartitionKey(0), unique: 0 };
 
 /// Returns the [`StartedBuildRow::mark`] of the latest leader.
 pub(crate) fn build_mark(txn: &Txn<'_>) -> Result<u64, ReadError> {
@@ -41,8 +42,29 @@ pub(crate) fn build_mark(txn: &Txn<'_>) -> Result<u64, ReadError> {
 
 pub(crate) fn record_build(txn: &mut Txn<'_>, build: u64) -> Result<(), ReadError> {
     let known = txn.get::<StartedBuilds>(&())?.unwrap_or_default();
-    if txn.has_level(level::KEY_WAITS) && build != 0 && build != known.build {
-        txn.put::<StartedBuilds>(&(), &StartedBuildRow { build, ..known });
+    let started = StartedBuildRow { build, may_rescan: true, ..known };
+    if txn.has_level(level::KEY_WAITS) && build != 0 && started != known {
+        txn.put::<StartedBuilds>(&(), &started);
+    }
+    Ok(())
+}
+
+/// Wakes all waiters if the build that made a waiting claim of `row` has changed or dropped it, which `is_dropped` tells. The
+/// program's configuration has then changed, as a deploy would.
+#[inline]
+pub(crate) fn rescan_if_dropped(
+    txn: &mut Txn<'_>,
+    row: &InvocationRow,
+    is_dropped: impl Fn(&PermitClaim) -> bool,
+) -> Result<(), ReadError> {
+    if !row.permits.iter().any(|claim| !claim.granted && is_dropped(claim)) {
+        return Ok(());
+    }
+    let known = txn.get::<StartedBuilds>(&())?.unwrap_or_default();
+    if known.may_rescan && row.waiting_build == known.mark() {
+        let changed = StartedBuildRow { salt: known.salt.wrapping_add(1), may_rescan: false, ..known };
+        txn.put::<StartedBuilds>(&(), &changed);
+        schedule_chunk(txn, LOWEST_ID)?;
     }
     Ok(())
 }
@@ -99,13 +121,18 @@ fn wake(txn: &mut Txn<'_>, from: &[u8]) -> Result<usize, ReadError> {
         }
     }
     if let Some(next) = next {
-        let key = ExpiryKey { due: txn.now().plus(PAUSE_MS), what: Expiry::Waiters(next) };
-        // The scan of an earlier leader may have reached the same place.
-        if txn.get::<Expiries>(&key)?.is_none() {
-            expiry::set(txn, key);
-        }
+        schedule_chunk(txn, next)?;
     }
     Ok(read)
+}
+
+fn schedule_chunk(txn: &mut Txn<'_>, first: InvocationId) -> Result<(), ReadError> {
+    let key = ExpiryKey { due: txn.now().plus(PAUSE_MS), what: Expiry::Waiters(first) };
+    // The scan of an earlier leader may have reached the same place.
+    if txn.get::<Expiries>(&key)?.is_none() {
+        expiry::set(txn, key);
+    }
+    Ok(())
 }
 
 /// `probed` has the limits for which this chunk already wakes a flow.

@@ -40,7 +40,9 @@ pub(crate) fn has_arrived(
 
 /// Removes the fields that a replica of the previous release would not store.
 pub(crate) fn fit_level(txn: &Txn<'_>, step: &mut StepRetry) {
-    step.is_requested &= txn.has_level(level::REQUESTED_WAITS);
+    if !txn.has_level(level::REQUESTED_WAITS) {
+        step.polls = 0;
+    }
 }
 
 /// Starts a stopped flow before its retry is due.

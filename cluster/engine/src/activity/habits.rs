@@ -34,6 +34,9 @@ pub(crate) struct Habits {
     /// The status of the latest rejection.
     #[prost(uint32, tag = "5")]
     pub(crate) rejected_status: u32,
+    /// The longest recent step among those that took long.
+    #[prost(uint32, tag = "6")]
+    pub(crate) longest_step_ms: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -68,6 +71,11 @@ impl Habits {
         self.usual_ms += (ms - self.usual_ms) / self.pace.passes as f64;
     }
 
+    /// Each long step lowers the record by an eighth, so that one outlier does not count for good.
+    pub(super) fn record_long_step(&mut self, took_ms: u32) {
+        self.longest_step_ms = took_ms.max(self.longest_step_ms - self.longest_step_ms / 8);
+    }
+
     /// Returns the time from which a call is slow, unless its handler declares one.
     #[inline]
     pub(crate) fn slow_ms(&self) -> f64 {
@@ -97,6 +105,7 @@ impl Habits {
             usual_ms: total_ms / pace.passes.max(1) as f64,
             admissions: joined(|node| node.admissions),
             rejected_status: last_rejecting.map_or(0, |node| node.rejected_status),
+            longest_step_ms: nodes.iter().map(|node| node.longest_step_ms).max().unwrap_or_default(),
         }
     }
 }

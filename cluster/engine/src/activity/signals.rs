@@ -39,7 +39,7 @@ pub(crate) struct HandlerSignals {
     pub(crate) failed_attempts: Counter,
     pub(crate) duration: Histogram,
     waiting_for_key: Gauge,
-    waiting_for_slot: Gauge,
+    waiting_for_slot: LazyGauge,
     waiting_for_permit: LazyGauge,
     longest_wait: Gauge,
     failing: LazyGauge,
@@ -61,7 +61,7 @@ impl HandlerSignals {
             failed_attempts: counter!("abide_handler_failed_attempts_total", labels()),
             duration: histogram!("abide_handler_duration_seconds", labels()),
             waiting_for_key: gauge!(BACKLOG, waiting_for("key")),
-            waiting_for_slot: gauge!(BACKLOG, waiting_for("slot")),
+            waiting_for_slot: LazyGauge::new(BACKLOG, waiting_for("slot")),
             waiting_for_permit: LazyGauge::new(BACKLOG, waiting_for("permit")),
             longest_wait: gauge!("abide_handler_backlog_age_seconds", labels()),
             failing: LazyGauge::new("abide_handler_failing_invocations", labels()),
@@ -83,14 +83,15 @@ impl HandlerSignals {
         signals
     }
 
-    /// Exports the wait for permits from now on. Only flows can have one.
-    pub(crate) fn expect_permits(&self) {
+    /// Exports the waits for slots and permits from now on. Only flows have them.
+    pub(crate) fn expect_flows(&self) {
+        self.waiting_for_slot.register();
         self.waiting_for_permit.register();
     }
 
     pub(crate) fn set(&self, values: HandlerGauges) {
         self.waiting_for_key.set(values.waiting_for_key as f64);
-        self.waiting_for_slot.set(values.waiting_for_slot as f64);
+        self.waiting_for_slot.set(values.waiting_for_slot);
         self.waiting_for_permit.set(values.waiting_for_permit);
         self.longest_wait.set(values.longest_wait.as_secs_f64());
         self.failing.set(values.failing);

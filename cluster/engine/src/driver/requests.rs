@@ -437,6 +437,10 @@ impl Requests {
         self.completions.count_failed_attempt(service, handler);
     }
 
+    pub(super) fn count_long_step(&self, service: &str, handler: &str, took_ms: u32) {
+        self.completions.count_long_step(service, handler, took_ms);
+    }
+
     /// Renews the budget for sampling flows, and adds the series of new handlers. Call it once per second.
     pub(super) fn renew_statistics(&mut self) {
         self.completions.follow_registry();

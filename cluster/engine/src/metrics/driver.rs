@@ -358,7 +358,7 @@ impl Completions {
                 let recent = activity.of(&service.name, &handler.name);
                 recent.declare(handler.options.overdue_after.or(service.options.overdue_after));
                 if handler.form == Form::Flow {
-                    recent.signals().expect_permits();
+                    recent.signals().expect_flows();
                 }
                 (handler.name.clone(), (counters, recent))
             });
@@ -378,6 +378,12 @@ impl Completions {
         }
         let counters = known.map_or(&self.unknown, |(counters, _)| counters);
         counters.count(outcome);
+    }
+
+    pub(crate) fn count_long_step(&self, service: &str, handler: &str, took_ms: u32) {
+        if let Some(recent) = self.activity.of_unbound(service, handler) {
+            recent.long_step_ended(took_ms);
+        }
     }
 
     pub(crate) fn count_failed_attempt(&mut self, service: &str, handler: &str) {

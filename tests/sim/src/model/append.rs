@@ -96,6 +96,7 @@ impl PartitionModel {
                     let run: ProposeRunCompletion = decode(&raw)?;
                     self.check_open_step(id, run.result_completion_id)?;
                     self.counts.count("steps");
+                    self.rescan_if_dropped(id, |claim| claim.request.completion == run.result_completion_id);
                     let result = match run.result {
                         Some(RunResult::Value(content)) => NotificationResult::Value(Value { content }),
                         Some(RunResult::Failure(failure)) => NotificationResult::Failure(failure),
@@ -347,7 +348,7 @@ impl PartitionModel {
                 inv.failures = 0;
             }
             if inv.claims.iter().any(|claim| !claim.granted) {
-                inv.waiting_build = self.started_build;
+                inv.waiting_build = self.started_build.mark();
             }
             inv.status = ModelStatus::Suspended(ids);
             self.release_stopped(id);

@@ -1,6 +1,6 @@
 //! Changes of the leader: the active build, and the attempts that stay on the previous leader.
 
-use abide_model::active_build::ActiveBuildRow;
+use abide_model::active_build::{ActiveBuildRow, StartedBuildRow};
 use abide_model::command::{Append, AttemptFailed, Body, Command, LeaderStart, Next};
 use abide_model::handover::{AttemptYield, DrainingAttempt, Handover, InterruptReason, LeaseRow, OpenSteps, Relay};
 use abide_model::id::InvocationId;
@@ -19,9 +19,7 @@ impl PartitionModel {
             return self.counts.count("fenced leaders");
         }
         self.started_terms.insert(start.term, start.build);
-        if start.started_build != 0 {
-            self.started_build = start.started_build;
-        }
+        self.record_build(start.started_build);
         let is_planned = std::mem::take(&mut self.is_leaving);
         let expires_at = self.log_time + LEASE_MS;
         let running = self.invocations.iter().filter(|(_, inv)| inv.status == ModelStatus::Running);
@@ -44,7 +42,13 @@ impl PartitionModel {
 
     pub(super) fn name_build(&mut self, build: u64) {
         if self.active_build.as_ref().is_none_or(|active| active.build == build) {
-            self.started_build = build;
+            self.record_build(build);
+        }
+    }
+
+    fn record_build(&mut self, build: u64) {
+        if build != 0 {
+            self.started_build = StartedBuildRow { build, may_rescan: true, ..self.started_build };
         }
     }
 

@@ -63,7 +63,7 @@ impl PartitionModel {
 
         let holder = inv.clone();
         inv.is_key_waiter = true;
-        inv.waiting_build = self.started_build;
+        inv.waiting_build = self.started_build.mark();
         inv.has_written_entries = false;
         inv.seq = None;
         self.leave(id, &holder);

@@ -43,6 +43,9 @@ impl PartitionModel {
 
     pub(super) fn claim(&mut self, id: InvocationId, request: PermitRequest, for_step: bool) {
         let is_of_step = |claim: &PermitClaim| claim.for_step && claim.request.completion == request.completion;
+        self.rescan_if_dropped(id, |it| {
+            for_step && is_of_step(it) && it.request.index == request.index && it.request.limit != request.limit
+        });
         let is_held = |it: &PermitClaim| is_of_step(it) && it.request.index == request.index && it.granted;
         if for_step && self.invocations.get(&id).is_some_and(|inv| !inv.claims.iter().any(is_held)) {
             self.release(id, |claim| is_of_step(claim) && claim.request.index > request.index);
@@ -85,6 +88,9 @@ impl PartitionModel {
         let is_acquired = |claim: &PermitClaim| !claim.for_step && claim.request.completion == completion;
         let is_waiting = |claim: &PermitClaim| is_acquired(claim) && !claim.granted;
         let waits = self.invocations.get(&id).is_some_and(|inv| inv.claims.iter().any(is_waiting));
+        self.rescan_if_dropped(id, |claim| {
+            is_acquired(claim) && limit.as_ref().map_or(!is_withdrawn, |limit| claim.request.limit != *limit)
+        });
         let Some(limit) = limit else {
             let holds = self.invocations.get(&id).is_some_and(|inv| inv.claims.iter().any(is_acquired)) && !waits;
             self.counts.add("returned permits", u64::from(holds));

@@ -1,7 +1,7 @@
 //! The chunks in which a new leader wakes the work that waits for permits, for code, or for a condition of another build.
 
-use abide_model::id::InvocationId;
-use abide_model::permit::LimitId;
+use abide_model::id::{InvocationId, PartitionKey};
+use abide_model::permit::{LimitId, PermitClaim};
 use abide_model::table::Expiry;
 
 use super::timer::Timer;
@@ -28,6 +28,17 @@ impl PartitionModel {
         }
     }
 
+    pub(super) fn rescan_if_dropped(&mut self, id: InvocationId, is_dropped: impl Fn(&PermitClaim) -> bool) {
+        let build = &mut self.started_build;
+        let Some(inv) = self.invocations.get(&id).filter(|inv| inv.waiting_build == build.mark()) else { return };
+        if build.may_rescan && inv.claims.iter().any(|claim| !claim.granted && is_dropped(claim)) {
+            build.may_rescan = false;
+            build.salt += 1;
+            let lowest = InvocationId { partition_key: PartitionKey(0), unique: 0 };
+            self.wakes.insert((self.log_time + PAUSE_MS, lowest));
+        }
+    }
+
     /// Removes the due chunks and reads them. A command reads them before any of its own changes.
     pub(super) fn take_due_waiters(&mut self) -> Vec<WaiterChunk> {
         let mut chunks = Vec::new();
@@ -43,7 +54,8 @@ impl PartitionModel {
 
     pub(super) fn wake_chunk(&mut self, chunk: WaiterChunk) {
         for id in chunk.waiting {
-            let Some(inv) = self.invocations.get(&id).filter(|inv| is_waiter(inv, self.started_build, &mut Vec::new()))
+            let Some(inv) =
+                self.invocations.get(&id).filter(|inv| is_waiter(inv, self.started_build.mark(), &mut Vec::new()))
             else {
                 continue;
             };
@@ -67,7 +79,7 @@ impl PartitionModel {
             if read == READ_MAX || waiting.len() == WOKEN_MAX {
                 return WaiterChunk { waiting, next: Some(*id) };
             }
-            if is_waiter(inv, self.started_build, &mut asked) {
+            if is_waiter(inv, self.started_build.mark(), &mut asked) {
                 waiting.push(*id);
             }
         }

@@ -9,7 +9,7 @@ use abide_model::protocol::{Code, Failure, RawMessage};
 use super::{AppendStep, AppendingAttempt, StepResult, Violation, finish};
 use crate::history;
 use crate::rule::complete::EndCause;
-use crate::rule::{limit, permit};
+use crate::rule::{deploy_wakeup, limit, permit};
 use crate::txn::Txn;
 
 pub(super) fn request(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: RawMessage) -> StepResult {
@@ -17,13 +17,15 @@ pub(super) fn request(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: Ra
         return Ok(Err(Violation::new(format!("a {} does not decode", raw.code))));
     };
     let for_step = raw.code == Code::STEP_PERMIT;
-    if for_step && txn.has_level(history::LIMIT_CHANGES) {
-        permit::follow_step(txn, attempt.id, &mut attempt.row, &request);
-    }
     // An attempt repeats the requests of the suspended attempt before it.
     let is_same = |claim: &&PermitClaim| {
         claim.for_step && (claim.request.completion, claim.request.index) == (request.completion, request.index)
     };
+    if for_step && txn.has_level(history::LIMIT_CHANGES) {
+        let is_dropped = |claim: &PermitClaim| is_same(&claim) && claim.request.limit != request.limit;
+        deploy_wakeup::rescan_if_dropped(txn, &attempt.row, is_dropped)?;
+        permit::follow_step(txn, attempt.id, &mut attempt.row, &request);
+    }
     for claim in attempt.row.permits.iter().filter(|claim| claim.for_step && claim.granted) {
         if for_step && is_same(&claim) {
             // A claim that could not follow the code still counts for it.
@@ -72,6 +74,11 @@ pub(super) fn release(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: &R
     if txn.has_level(history::LIMIT_CHANGES)
         && let Ok(change) = raw.decode::<AcquireChange>()
     {
+        let is_dropped = |claim: &PermitClaim| {
+            let is_moved = change.limit.as_ref().map_or(!change.is_withdrawn, |limit| claim.request.limit != *limit);
+            !claim.for_step && claim.request.completion == change.completion && is_moved
+        };
+        deploy_wakeup::rescan_if_dropped(txn, &attempt.row, is_dropped)?;
         permit::follow_acquire(txn, attempt.id, &mut attempt.row, change);
     }
     Ok(Ok(AppendStep::Continue))

@@ -12,11 +12,13 @@ use abide_model::view::ReadError;
 use super::{AppendStep, AppendingAttempt, StepResult, Violation};
 use crate::history;
 use crate::rule::sleeps::slept;
-use crate::rule::{notify, retries, start};
+use crate::rule::{deploy_wakeup, notify, retries, start};
 use crate::txn::Txn;
 
 /// Number of recent entries to search before the cached progress is used.
 const LAST_ENTRIES: u32 = 16;
+/// A step may be silent for three times this, in ms, whatever its handler's history.
+const LONG_STEP_MS: u32 = 20_000;
 
 /// Stores a step's result as its notification. The attempt already has the result, so it is notified only on request.
 pub(super) fn run_completion(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, raw: &RawMessage) -> StepResult {
@@ -27,6 +29,9 @@ pub(super) fn run_completion(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, 
         let text = format!("completion {} belongs to no step that is open", proposal.result_completion_id);
         return Ok(Err(Violation::new(text)));
     }
+    // A step that ends without its permit no longer has that limit.
+    let step = proposal.result_completion_id;
+    deploy_wakeup::rescan_if_dropped(txn, &attempt.row, |claim| claim.request.completion == step)?;
     retries::end_step(&mut attempt.row, proposal.result_completion_id);
     let result = match proposal.result {
         Some(RunResult::Value(content)) => NotificationResult::Value(Value { content }),
@@ -36,6 +41,9 @@ pub(super) fn run_completion(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, 
     let notification =
         Notification { id: Some(NotificationId::Completion(proposal.result_completion_id)), result: Some(result) };
     let took_ms = if txn.has_level(history::STEP_DURATIONS) { proposal.took_ms } else { 0 };
+    if let Some(target) = attempt.row.target.as_ref().filter(|_| took_ms >= LONG_STEP_MS) {
+        txn.emit(Effect::LongStep { service: target.service.clone(), handler: target.handler.clone(), took_ms });
+    }
     let entry = JournalRow { took_ms, ..JournalRow::new(RawMessage::new(Code::RUN_DONE, &notification), txn.now()) };
     let index = notify::append_entry(txn, attempt.id, &mut attempt.row, &entry);
     if proposal.notify {

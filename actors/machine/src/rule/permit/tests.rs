@@ -1,6 +1,7 @@
 use abide_model::active_build::NameBuild;
 use abide_model::command::{Body, Deliver, FlowMessage, LeaderStart, Next, Verb};
 use abide_model::permit::{RATE_WINDOWS_MAX, StepRelease};
+use abide_model::protocol::ProposeRunCompletion;
 use abide_model::table::{LimitQueues, Limits, Permits};
 
 use super::*;
@@ -145,6 +146,29 @@ fn new_leader_of_the_same_build_wakes_one_flow_per_limit_unless_it_is_closed() {
         (2..=10).filter(|number| world.status(id(*number)) == "running").count()
     };
     assert_eq!([woken(1, 7), woken(1, 8), woken(0, 7)], [1, 9, 9]);
+}
+
+#[test]
+fn other_limit_from_the_same_build_wakes_all_waiters() {
+    let woken = |answer: &[FlowMessage]| {
+        let mut world = claiming(10, &request(Code::STEP_PERMIT, 1, 60_000));
+        world.append(id(1), vec![release(true)]);
+        world.apply(Body::NameBuild(NameBuild { build: 7 }));
+        for number in 2..=10 {
+            world.append(id(number), vec![run(1), suspend(&[1], &[])]);
+        }
+        world.at(2_000).apply(Body::LeaderStart(LeaderStart { term: 1, build: None, started_build: 7 }));
+        let running =
+            |world: &World| (2..=10).map(id).filter(|flow| world.status(*flow) == "running").collect::<Vec<_>>();
+        world.append(running(&world)[0], answer.to_vec());
+        world.at(2_100).apply(fire());
+        running(&world).len()
+    };
+    let ended = ProposeRunCompletion { result_completion_id: 1, ..ProposeRunCompletion::default() };
+    assert_eq!(woken(&[request(Code::STEP_PERMIT, 1, 60_000)]), 1);
+    assert_eq!(woken(&[request(Code::STEP_PERMIT, 1, 30_000)]), 9);
+    assert_eq!(woken(&[request(Code::STEP_PERMIT, 2, 60_000)]), 9);
+    assert_eq!(woken(&[message(Code::PROPOSE_RUN_COMPLETION, &ended)]), 9);
 }
 
 #[test]

@@ -78,8 +78,9 @@ impl Replay {
         schedule.unstored.push(completion);
         schedule.failed.insert((due, completion));
         schedule.deadlines.insert((due.min(now.plus(UNREPORTED_MS_MAX).0), completion));
-        let is_requested = after.is_some() && due != StepRetry::NEVER;
-        let step = StepRetry { completion, failures, due, message: failure.message, shared_from: 0, is_requested };
+        let is_requested = matches!(after, Some(RetryAfter::Poll(_))) && due != StepRetry::NEVER;
+        let polls = if is_requested { failures } else { schedule.steps.get(&completion).map_or(0, |step| step.polls) };
+        let step = StepRetry { completion, failures, due, message: failure.message, shared_from: 0, polls };
         schedule.steps.insert(completion, step);
     }
 
@@ -186,7 +187,7 @@ impl Replay {
 
         let shown = newly_failed.unwrap_or(earliest);
         let mut failure = Failure::new(500, if shown.message.is_empty() { OMITTED_MESSAGE } else { &shown.message });
-        if shown.is_requested {
+        if shown.polls > 0 && shown.polls == shown.failures {
             failure.metadata.push(Metadata { key: REQUESTED_WAIT_METADATA.to_owned(), value: "true".to_owned() });
         }
         self.failures.set_reported(shown.failures);
