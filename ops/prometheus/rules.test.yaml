@@ -165,7 +165,7 @@ tests:
         eval_time: 3m
         exp_alerts:
           - exp_labels: {severity: warning, job: abide, service: Mail, handler: send}
-            exp_annotations: {summary: "Invocations wait for each other.", runbook_url: "http://127.0.0.1:9070/ui/runbooks#abidedeadlock"}
+            exp_annotations: {summary: "Invocations of Mail/send are in a deadlock.", runbook_url: "http://127.0.0.1:9070/ui/runbooks#abidedeadlock"}
       - alertname: AbideTurnPrepared
         eval_time: 3m
         exp_alerts:

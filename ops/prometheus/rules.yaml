@@ -223,7 +223,7 @@ groups:
         keep_firing_for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Invocations wait for each other."
+          summary: "Invocations of {{ $labels.service }}/{{ $labels.handler }} are in a deadlock."
           runbook_url: http://127.0.0.1:9070/ui/runbooks#abidedeadlock
 
       - alert: AbideTurnPrepared

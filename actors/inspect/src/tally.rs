@@ -1,6 +1,6 @@
 //! Counts a partition's unfinished invocations and finds those that need an operator.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use abide_api::{HandlerNow, Status, Time, TroubleKind};
@@ -14,7 +14,7 @@ use crate::invocation::{status, time};
 use crate::transaction::passing_obstacle;
 use crate::{Budget, key_after, visit};
 
-/// Maximum number of distinct causes. Invocations with further causes are only counted.
+/// Maximum number of distinct causes, apart from each handler's first. Invocations with further causes are only counted.
 const CAUSES_MAX: usize = 500;
 /// Maximum keys whose queue lengths are tracked.
 const QUEUES_MAX: usize = 10_000;
@@ -39,6 +39,12 @@ pub struct Cause {
     pub handler: String,
     /// The stable part of the failure message.
     pub failure: String,
+}
+
+impl Cause {
+    fn group(&self) -> (TroubleKind, &str, &str) {
+        (self.kind, &self.service, &self.handler)
+    }
 }
 
 /// The invocations that share one cause of trouble.
@@ -115,9 +121,14 @@ impl Tally {
             }
             known.keeps_failing = keeps_failing;
             known.count = count;
-        } else if self.causes.len() < CAUSES_MAX {
+        } else if self.causes.len() < CAUSES_MAX || !self.has_cause_like(&cause) {
             self.causes.insert(cause, more);
         }
+    }
+
+    fn has_cause_like(&self, cause: &Cause) -> bool {
+        let lowest = Cause { failure: String::new(), ..cause.clone() };
+        self.causes.range(lowest..).next().is_some_and(|(known, _)| known.group() == cause.group())
     }
 
     /// Adds the counts of another partition or page.
@@ -154,6 +165,23 @@ impl Tally {
         let mut all: Vec<_> = self.causes.iter().map(|(cause, affected)| (cause.clone(), affected.clone())).collect();
         all.sort_by_key(|(cause, affected)| (cause.kind, std::cmp::Reverse(affected.count)));
         all
+    }
+
+    /// Returns up to `limit` of the [`Self::causes`], and the number of the others. Each handler's worst cause of each
+    /// kind has precedence, so that a handler with many error texts hides no other one.
+    #[must_use]
+    pub fn main_causes(&self, limit: usize) -> (Vec<(Cause, Affected)>, usize) {
+        let all = self.causes();
+        let mut places: Vec<_> = (0..all.len()).collect();
+        places.sort_by_key(|place| (all[*place].0.kind, !all[*place].1.keeps_failing, all[*place].1.since));
+        let mut groups = BTreeSet::new();
+        let (mut kept, mut others): (Vec<_>, Vec<_>) =
+            places.into_iter().partition(|place| groups.insert(all[*place].0.group()));
+        others.sort_unstable();
+        kept.append(&mut others);
+        kept.truncate(limit);
+        kept.sort_unstable();
+        (kept.iter().map(|place| all[*place].clone()).collect(), all.len() - kept.len())
     }
 
     /// Returns the number of invocations that have `cause`.
@@ -196,4 +224,28 @@ fn first_failed(
         Ok(if has_budget { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
     Ok(found.into_iter().min())
+}
+
+#[cfg(test)]
+mod tests {
+    use abide_model::id::PartitionKey;
+
+    use super::*;
+
+    #[test]
+    fn handler_with_many_error_texts_hides_no_other_handler() {
+        let mut tally = Tally::default();
+        let mut fail = |kind, handler: &str, failure: String| {
+            let oldest = InvocationId { partition_key: PartitionKey(1), unique: 1 };
+            let affected = Affected { count: 1, oldest, since: time(1), keeps_failing: true };
+            tally.affect(Cause { kind, service: "S".into(), handler: handler.into(), failure }, affected);
+        };
+        (0..2 * CAUSES_MAX).for_each(|number| fail(TroubleKind::Paused, "mail", format!("mailbox {number}")));
+        fail(TroubleKind::Paused, "pay", "no".into());
+        fail(TroubleKind::Failing, "mail", "no".into());
+
+        let (causes, omitted) = tally.main_causes(5);
+        let groups: BTreeSet<_> = causes.iter().map(|(cause, _)| cause.group()).collect();
+        assert_eq!((groups.len(), causes.len(), omitted), (3, 5, CAUSES_MAX - 3));
+    }
 }

@@ -56,7 +56,9 @@ impl LocalNode {
     fn report(&self, mut now: Now) -> Now {
         now.problems.splice(..0, problems::rows(self.engine.cluster()));
         self.engine.overview().add_faulty_code(&mut now);
-        self.onsets.lock().unwrap_or_else(PoisonError::into_inner).update(&mut now);
+        let mut onsets = self.onsets.lock().unwrap_or_else(PoisonError::into_inner);
+        onsets.follow_leaders(self.engine.overview().leaders(), self.engine.overview().patience());
+        onsets.update(&mut now);
         Overview::hide_repeats(&mut now);
         now.problems.sort_by_key(|row| (row.severity, row.kind, Reverse(row.count)));
         now

@@ -9,12 +9,17 @@ use std::time::Duration;
 
 use abide_api::{Now, ProblemKind, ProblemRow, Severity, Time};
 use abide_engine::metrics::PROBLEM_AGE;
+use abide_model::id::NodeId;
 use metrics_exporter_prometheus::formatting::sanitize_label_value;
 use serde::Serialize;
 use tokio::time::Instant;
 
 /// The longest gap between two lists across which a problem counts as the same. Prometheus needs scrapes as often.
 const CONTINUITY_MAX: Duration = Duration::from_mins(5);
+/// A step that hangs again on a new leader is listed as a note within this time.
+const SILENCE_NOTICED: Duration = Duration::from_mins(2);
+/// A new leader needs at most this many times `handlers.problem_after` to judge a silent step or a backlog.
+const SETTLING_FACTOR: u32 = 2;
 
 /// The labels of a problem. They contain no keys and no messages, so an erasure need not reach them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,7 +54,8 @@ impl ProblemId {
             kind,
             severity,
             name: names.join("/"),
-            cause: "may still have this problem, which cannot be checked until all partitions report".to_owned(),
+            cause: "may still have this problem, which cannot be checked until all partitions have a settled leader"
+                .to_owned(),
             since: Some(onset),
             filter: service.as_ref().map(|service| format!("service={service}")),
             detail,
@@ -72,15 +78,34 @@ struct OpenProblem {
 pub(crate) struct Onsets {
     open: BTreeMap<ProblemId, OpenProblem>,
     updated: Option<Instant>,
+    leaders: Vec<Option<NodeId>>,
+    /// The time of the latest change of `leaders`, until the new ones have settled.
+    moved: Option<Instant>,
 }
 
 impl Onsets {
+    /// Takes the current leaders. Only a leader's memory has the age of a silent step and the growth of a backlog.
+    pub(crate) fn follow_leaders(&mut self, leaders: Vec<Option<NodeId>>, patience: Duration) {
+        if !self.leaders.is_empty() && self.leaders != leaders {
+            self.moved = Some(Instant::now());
+        }
+        self.leaders = leaders;
+        self.moved = self.moved.filter(|moved| moved.elapsed() < patience.saturating_mul(SETTLING_FACTOR));
+    }
+
     /// Takes the next list. Gives its rows their earliest known onset, and adds those that it may only lack because its
     /// data is partial.
     pub(crate) fn update(&mut self, now: &mut Now) {
         let is_continuous = self.updated.replace(Instant::now()).is_some_and(|last| last.elapsed() < CONTINUITY_MAX);
         let mut before = std::mem::take(&mut self.open);
         before.retain(|_, _| is_continuous);
+
+        let needs_memory = |kind| matches!(kind, ProblemKind::Silent | ProblemKind::Backlog);
+        for row in now.problems.iter_mut().filter(|row| self.moved.is_some() && needs_memory(row.kind)) {
+            if let Some(known) = ProblemId::all_of(row).iter().find_map(|id| before.get(id)) {
+                row.severity = row.severity.min(known.severity);
+            }
+        }
 
         for row in now.problems.iter_mut().filter(|row| row.severity < Severity::Note) {
             let own_onset = row.since.unwrap_or(now.at);
@@ -100,7 +125,9 @@ impl Onsets {
 
         // These kinds need no partition.
         before.retain(|id, _| !matches!(id.kind, ProblemKind::Cluster | ProblemKind::Hold | ProblemKind::SlowCall));
-        for (id, problem) in before.into_iter().filter(|_| now.is_partial) {
+        let has_just_moved = self.moved.is_some_and(|moved| moved.elapsed() < SILENCE_NOTICED);
+        before.retain(|id, _| now.is_partial || (has_just_moved && id.kind == ProblemKind::Silent));
+        for (id, problem) in before {
             if !self.open.keys().any(|open| id.may_be(open)) {
                 now.problems.push(id.unconfirmed_row(problem));
             }
@@ -179,6 +206,21 @@ mod tests {
         let exported = samples(&mut onsets, &mut partial);
         assert!(exported.len() == 1 && exported[0].contains("paused") && exported[0].ends_with(" 30"), "{exported:?}");
         assert_eq!(partial.problems[0].name, "Shop/pay");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn new_leader_solves_no_silent_step_before_it_could_judge_it() {
+        let mut onsets = Onsets::default();
+        let mut is_listed = |leader, severity: Option<Severity>| {
+            onsets.follow_leaders(vec![Some(NodeId(leader))], Duration::from_mins(2));
+            let rows = severity.map(|severity| row(ProblemKind::Silent, severity));
+            !samples(&mut onsets, &mut list(1, Vec::from_iter(rows))).is_empty()
+        };
+        assert!(is_listed(1, Some(Severity::Warning)) && is_listed(2, None));
+        tokio::time::advance(Duration::from_mins(3)).await;
+        assert!(is_listed(2, Some(Severity::Note)));
+        tokio::time::advance(Duration::from_mins(1)).await;
+        assert!(!is_listed(2, Some(Severity::Note)));
     }
 
     #[test]

@@ -153,7 +153,7 @@ fn render_problem(row: &ProblemRow, now: &Now, style: &Style) -> String {
     let name = clean(&row.name);
     let sentence = match &row.why {
         Some(_) if row.kind == ProblemKind::Deadlock => format!("Deadlock: {}", clean(&row.cause)),
-        None if row.kind == ProblemKind::Deadlock => {
+        None if row.kind == ProblemKind::Deadlock && row.service.is_none() => {
             format!("Possible deadlock at the limit {name}: {}", clean(&row.cause))
         }
         Some(why) if row.kind == ProblemKind::Held => format!("{name} holds its key and {}", style.why(why)),

@@ -1,6 +1,7 @@
 //! Checks the repository's documents, manifests and sources against each other.
 #![allow(clippy::unwrap_used, reason = "a test may panic, also in its helpers")]
 
+mod alerts;
 mod documents;
 mod driver;
 mod erasure;

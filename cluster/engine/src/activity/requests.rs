@@ -19,38 +19,61 @@ const SLOTS: usize = 7;
 pub enum RejectedStatus {
     Invalid,
     Unauthenticated,
+    Forbidden,
     NotFound,
     Throttled,
+    /// The client gave up before the response. Only routes count it.
+    Abandoned,
     /// Stands for all codes from 500 on, except 503. Only routes count it.
     Failed,
     Unavailable,
 }
 
 impl RejectedStatus {
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Invalid, Self::Unauthenticated, Self::NotFound, Self::Throttled, Self::Failed, Self::Unavailable];
+    pub(crate) const ALL: [Self; 8] = [
+        Self::Invalid,
+        Self::Unauthenticated,
+        Self::Forbidden,
+        Self::NotFound,
+        Self::Throttled,
+        Self::Abandoned,
+        Self::Failed,
+        Self::Unavailable,
+    ];
 
     #[must_use]
     pub fn of(status: u16) -> Option<Self> {
-        Self::ALL.into_iter().find(|it| it.code() == status && *it != Self::Failed)
+        if matches!(status, 413 | 415) {
+            return Some(Self::Invalid);
+        }
+        Self::ALL.into_iter().find(|it| it.code() == status && !matches!(it, Self::Abandoned | Self::Failed))
     }
 
     /// Returns the class of a route's response, unless it has succeeded.
     pub(crate) fn of_route(status: u16) -> Option<Self> {
         Self::of(status).or(match status {
-            403 => Some(Self::Unauthenticated),
-            400..=499 => Some(Self::Invalid),
+            400..=498 => Some(Self::Invalid),
+            499 => Some(Self::Abandoned),
             500.. => Some(Self::Failed),
             _ => None,
         })
     }
 
-    pub(crate) fn code(self) -> u16 {
+    /// Returns whether a client causes it by asking for the wrong thing.
+    #[must_use]
+    pub fn is_mistake(self) -> bool {
+        matches!(self, Self::Invalid | Self::Forbidden | Self::NotFound)
+    }
+
+    #[must_use]
+    pub fn code(self) -> u16 {
         match self {
             Self::Invalid => 400,
             Self::Unauthenticated => 401,
+            Self::Forbidden => 403,
             Self::NotFound => 404,
             Self::Throttled => 429,
+            Self::Abandoned => 499,
             Self::Failed => 500,
             Self::Unavailable => 503,
         }
@@ -148,7 +171,8 @@ impl RecentRequests {
     /// Calls `reason` once per slot, so that an overloaded node formats few messages.
     pub(crate) fn rejected(&self, status: RejectedStatus, reason: impl FnOnce() -> String) {
         let place = status as usize;
-        if !self.is_route() {
+        // The class 4xx of the ingress has the clients' mistakes, and a handler has few series to spare.
+        if !self.is_route() && !status.is_mistake() {
             self.counters[place].get_or_init(|| status.counter(&self.name.service, &self.name.handler)).increment(1);
         }
 

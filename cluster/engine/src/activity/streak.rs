@@ -21,6 +21,8 @@ const JUDGED_MAX: u64 = 1_000;
 const MISSES_PER_PATIENCE: u64 = 30;
 /// A streak without a further miss is over after this many of its usual pauses.
 const PAUSES_MAX: u64 = 3;
+/// It is over after this many ms in any case. A nightly job misses again before that.
+const QUIET_MS_MAX: u64 = 26 * 3_600_000;
 
 /// The misses since the latest pass, and the history before them. Times are in ms, and 0 means never.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -61,6 +63,9 @@ impl Streak {
     }
 
     pub(super) fn miss(&mut self, now: Millis, is_fault: bool) {
+        if !is_fault && self.last_at + QUIET_MS_MAX < now.0 {
+            self.misses += std::mem::take(&mut self.length).min(LEARNED_MAX);
+        }
         if self.length == 0 {
             self.first_at = now.0;
             self.longest_pause = 0;
@@ -130,13 +135,18 @@ impl Streak {
 
     /// Returns whether the streak has lasted for `patience_ms`, and is no habit of the handler.
     pub(crate) fn is_incident(&self, now: Millis, patience_ms: u64) -> bool {
-        let is_over = self.last_at + PAUSES_MAX * self.pause().max(patience_ms) <= now.0;
+        let quiet_ms = (PAUSES_MAX * self.pause()).min(QUIET_MS_MAX).max(PAUSES_MAX * patience_ms);
+        let is_over = self.last_at + quiet_ms <= now.0;
         if self.length == 0 || is_over {
             return false;
         }
         if self.is_fault {
             // One fault is enough for a rare handler, but not as the last call of a busy period.
             return self.passed_at + patience_ms <= self.last_at && self.first_at + patience_ms <= now.0;
+        }
+        // Two strays have no rhythm.
+        if self.length == 2 && self.pause() > PAUSES_MAX * patience_ms {
+            return false;
         }
         // The two ends of the longest pause always count.
         let busy_ms = self.last_at.saturating_sub(self.first_at).saturating_sub(self.longest_pause);
@@ -222,6 +232,15 @@ mod tests {
     fn streak_without_further_misses_ends_after_three_pauses() {
         assert!(is_incident(".!!", 60 * MINUTE, 179 * MINUTE));
         assert!(!is_incident(".!!", 60 * MINUTE, 180 * MINUTE));
+    }
+
+    #[test]
+    fn stray_refusals_are_no_incident_but_nightly_ones_are() {
+        let history = ".".repeat(100);
+        assert!(!is_incident(&format!("{history}xx"), 60 * MINUTE, 0));
+        assert!(!is_incident(&format!("{history}xxxx"), 72 * 60 * MINUTE, 0));
+        assert!(is_incident(&format!("{history}xxx"), 24 * 60 * MINUTE, 0));
+        assert!(!is_incident(&format!("{history}xxx"), 24 * 60 * MINUTE, QUIET_MS_MAX));
     }
 
     #[test]

@@ -149,7 +149,8 @@ impl Overview {
             .flat_map(|(node, report)| report.handlers.into_iter().map(move |it| (node, it)))
             .collect();
 
-        let causes = truncated(&mut now, tally.causes(), ROWS_MAX);
+        let (causes, omitted) = tally.main_causes(ROWS_MAX);
+        now.problems_omitted += omitted as u64;
         let (postponed, causes): (Vec<_>, Vec<_>) =
             causes.into_iter().partition(|(cause, _)| cause.kind == TroubleKind::Held);
         let causes = join_all(causes.into_iter().map(|(cause, affected)| self.trouble(cause, affected))).await;
@@ -186,7 +187,7 @@ impl Overview {
         let mut rates = failures::rates(&activity, now.at);
         failures::add_streaks(&mut rates, &activity, &letters.iter().chain(&schedules).collect::<Vec<_>>(), &norms);
         now.handlers = with_activity(tally.handlers(), activity.into_iter().map(|(_, report)| report).collect());
-        let mut backlogs = backlogs::add(&mut now, &waiting, &norms);
+        let mut backlogs = backlogs::add(&mut now, &waiting, &holders, &norms);
         backlogs.retain(|row| !standstills.iter().any(|still| still.name == row.name && still.detail == row.detail));
         backlogs.extend(standstills);
         let mut overdue = Box::pin(self.pileups(&now.handlers, &responsive, &norms)).await;
@@ -283,6 +284,24 @@ impl Overview {
         }
     }
 
+    /// Returns the last known leader of each partition.
+    #[must_use]
+    pub fn leaders(&self) -> Vec<Option<NodeId>> {
+        let cluster = self.router.cluster();
+        let leader = |partition| match cluster.route(PartitionId(partition)) {
+            Route::Here => Some(cluster.node()),
+            Route::There(node) => Some(node),
+            Route::NoLeader => None,
+        };
+        (0..self.router.partitions()).map(leader).collect()
+    }
+
+    /// Returns the setting `handlers.problem_after`.
+    #[must_use]
+    pub fn patience(&self) -> Duration {
+        Duration::from_millis(self.router.driver().activity().patience_ms())
+    }
+
     fn led_partitions(&self) -> Vec<PartitionId> {
         let partitions = (0..self.router.partitions()).map(PartitionId);
         partitions.filter(|partition| self.router.cluster().route(*partition) == Route::Here).collect()
@@ -377,7 +396,12 @@ impl Overview {
         let row = ProblemRow {
             kind,
             severity,
-            name: if count == 1 { target.clone() } else { format!("{}/{}", cause.service, cause.handler) },
+            // A partition that does not respond gives no target.
+            name: if count == 1 && !target.is_empty() {
+                target.clone()
+            } else {
+                format!("{}/{}", cause.service, cause.handler)
+            },
             cause: why.text.clone(),
             count,
             since: Some(since),

@@ -113,7 +113,7 @@ pub const INVENTORY: &[MetricDoc] = &[
     doc("abide_handler_backlog_age_seconds", Gauge, HANDLER, "seconds", "The longest current wait for a key, a slot or a permit, where this node leads. The search inspects 64 keys per second and partition."),
     doc("abide_handler_paused_invocations", Gauge, HANDLER, "invocations", "Paused invocations, where this node leads. The series begins with the first one."),
     doc("abide_handler_dead_letters", Gauge, HANDLER, "letters", "Dead letters, where this node leads. The series begins with the first one."),
-    doc("abide_handler_rejected_requests_total", Counter, &["service", "handler", "status"], "requests", "Ingress requests that the node itself answered with 400, 401, 404, 429 or 503. The series begins with the first one. Health checks and names that never served a request do not count."),
+    doc("abide_handler_rejected_requests_total", Counter, &["service", "handler", "status"], "requests", "Ingress requests that the node itself answered with 401, 429 or 503. The series begins with the first one. Health checks and names that never served a request do not count."),
 
     doc("abide_commands_proposed_total", Counter, &[], "commands", "Commands proposed to the logs."),
     doc("abide_commands_applied_total", Counter, &[], "commands", "Commands applied to the tables."),

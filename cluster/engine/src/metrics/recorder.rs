@@ -13,10 +13,8 @@ use crate::activity::SECONDS_BUCKETS;
 /// Further bounds for the durations that a program records, in seconds. Its steps may take minutes.
 const PROGRAM_SECONDS_BUCKETS: &[f64] = &[30.0, 60.0, 120.0, 300.0, 600.0, 1_800.0, 3_600.0];
 
-/// Further bounds for the durations that include a program's waits or a transfer. Each is a series of every handler.
-const LONG_SECONDS_BUCKETS: &[f64] = &[60.0, 600.0, 3_600.0];
-const LONG_DURATIONS: [&str; 3] =
-    ["abide_ingress_request_seconds", "abide_route_request_seconds", "abide_snapshot_seconds"];
+/// Further bounds for the requests of the ingress. They are few, because each is a series of every handler.
+const INGRESS_SECONDS_BUCKETS: &[f64] = &[60.0, 600.0];
 
 /// The warning in the log, and the only line of `/metrics`.
 const DISPLACED: &str = "this program has installed its own `metrics` recorder, so /metrics is empty and alerts on it \
@@ -86,7 +84,7 @@ pub fn render(handle: &PrometheusHandle) -> String {
 /// A histogram that matches no rule becomes a summary, whose quantiles need no knowledge of its unit.
 fn prometheus() -> PrometheusRecorder {
     let program_seconds = [SECONDS_BUCKETS, PROGRAM_SECONDS_BUCKETS].concat();
-    let long_seconds = [SECONDS_BUCKETS, LONG_SECONDS_BUCKETS].concat();
+    let ingress_seconds = [SECONDS_BUCKETS, INGRESS_SECONDS_BUCKETS].concat();
     let mut rules = vec![
         (Matcher::Suffix("_seconds".to_owned()), program_seconds.as_slice()),
         (Matcher::Suffix("_commands".to_owned()), COMMANDS_BUCKETS),
@@ -96,7 +94,8 @@ fn prometheus() -> PrometheusRecorder {
     for doc in INVENTORY.iter().filter(|doc| doc.name.ends_with("_seconds")) {
         let bounds = match doc.name {
             "abide_handler_duration_seconds" => DURATION_BUCKETS,
-            name if LONG_DURATIONS.contains(&name) => long_seconds.as_slice(),
+            "abide_ingress_request_seconds" => ingress_seconds.as_slice(),
+            "abide_route_request_seconds" | "abide_snapshot_seconds" => program_seconds.as_slice(),
             _ => SECONDS_BUCKETS,
         };
         rules.push((Matcher::Full(doc.name.to_owned()), bounds));
@@ -130,7 +129,11 @@ mod tests {
 
         let histograms = INVENTORY.iter().filter(|doc| matches!(doc.kind, MetricKind::Histogram));
         for doc in histograms.filter(|doc| doc.unit == "seconds" && doc.name != "abide_handler_duration_seconds") {
-            let further = if LONG_DURATIONS.contains(&doc.name) { LONG_SECONDS_BUCKETS } else { &[] };
+            let further = match doc.name {
+                "abide_ingress_request_seconds" => INGRESS_SECONDS_BUCKETS,
+                "abide_route_request_seconds" | "abide_snapshot_seconds" => PROGRAM_SECONDS_BUCKETS,
+                _ => &[],
+            };
             assert_eq!(bounds(doc.name), [SECONDS_BUCKETS, further].concat(), "{}", doc.name);
         }
     }

@@ -65,8 +65,7 @@ impl<'a> Observation<'a> {
 
         let route = path::parse(head.uri.path(), |service| directory.kind(service));
         // The other routes answer these in the normal course, such as for a result that has expired.
-        let is_mistake = matches!(rejected, RejectedStatus::Invalid | RejectedStatus::NotFound);
-        if is_mistake && !matches!(route, Ok(IngressRoute::Invoke(_))) {
+        if rejected.is_mistake() && !matches!(route, Ok(IngressRoute::Invoke(_))) {
             return;
         }
         if std::ptr::eq(self.metrics, &raw const directory.unknown) {

@@ -47,6 +47,23 @@ impl Jobs {
         work(cx, if is_down { 5 * SECOND } else { SECOND / 20 }).await
     }
 
+    async fn notify(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.run("notify", || async { Err(StepError::retry_after(Some("60"), "busy")) }).await
+    }
+
+    async fn poll(&self, cx: &mut Flow) -> Result<(), Terminal> {
+        cx.run("poll", || async { Err(StepError::retry_in(MINUTE, "not ready")) }).await
+    }
+
+    async fn order(&self, cx: &mut Flow, hangs: bool) -> Result<(), Terminal> {
+        work(cx, if hangs { DAYS } else { SECOND }).await?;
+        cx.sleep(5 * MINUTE).await
+    }
+
+    async fn render(&self, cx: &mut Flow, minutes: u32) -> Result<(), Terminal> {
+        work(cx, minutes * MINUTE).await
+    }
+
     async fn transcode(&self, cx: &mut Flow) -> Result<(), Terminal> {
         work(cx, 150 * SECOND).await
     }
@@ -90,6 +107,9 @@ async fn warnings(trio: &Trio) -> BTreeSet<String> {
 
 async fn begin_habits(client: &Client) {
     client.service::<Jobs>().train().send().await.unwrap();
+    client.service::<Jobs>().poll().send().await.unwrap();
+    client.service::<Jobs>().order(false).send().await.unwrap();
+    client.service::<Jobs>().render(4).send().await.unwrap();
     client.object::<Tenant>("waiting").approve().send().await.unwrap();
     client.object::<Tenant>("waiting").amend().send().await.unwrap();
     for _ in 0..35 {
@@ -110,6 +130,9 @@ async fn send_round(client: &Client, round: u32) {
     }
     if round == HEALTHY_ROUNDS {
         jobs().rare(true).await.unwrap_err();
+        jobs().notify().send().await.unwrap();
+        jobs().order(true).send().await.unwrap();
+        jobs().render(8).send().await.unwrap();
     }
     if is_down && round.is_multiple_of(8) {
         client.object::<Tenant>("stuck").import(round == HEALTHY_ROUNDS).send().await.unwrap();
@@ -119,8 +142,15 @@ async fn send_round(client: &Client, round: u32) {
 #[test]
 fn incidents_are_problems_within_nine_minutes_and_habits_never() {
     Trio::run(Registry::builder().bind::<Jobs>().bind::<Tenant>().build(), async |trio| {
-        let incidents =
-            ["Jobs/rare ", "Jobs/rates stalled", "Jobs/search slow", "Tenant/import key"].map(str::to_owned);
+        let incidents = [
+            "Jobs/notify ",
+            "Jobs/order ",
+            "Jobs/rare ",
+            "Jobs/rates stalled",
+            "Jobs/search slow",
+            "Tenant/import key",
+        ]
+        .map(str::to_owned);
         let incidents = BTreeSet::from(incidents);
         let client = trio.client(0).await;
         begin_habits(&client).await;

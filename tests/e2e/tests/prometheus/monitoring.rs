@@ -118,6 +118,8 @@ async fn dashboards_and_rules_on_three_busy_nodes_have_data() {
     load.abort();
 
     let alert = |name: &str| rule_query(rules_named(&rules, name));
+    // A node keeps only the problems that it has found itself.
+    prometheus.becomes_positive(r#"count(abide_problem_age_seconds{kind="paused"}) == 3"#).await;
     let paused_for = prometheus.becomes_positive(&alert("AbideInvocationsPaused")).await;
     cluster.kill(2);
     for name in ["AbideNodeAway", "AbideOneNodeFromStandstill"] {

@@ -23,3 +23,23 @@ impl KnownHabits {
         known.values().flatten().cloned().collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use abide_model::table::NodeRow;
+
+    use super::*;
+
+    #[test]
+    fn habits_of_a_silent_node_count_until_it_is_removed() {
+        let mut wanted = Wanted::default();
+        wanted.nodes.insert(NodeId(2), NodeRow::default());
+        let known = KnownHabits::default();
+        let report = Activities { habits: vec![HabitsReport::default()], ..Activities::default() };
+        known.update(&[(NodeId(2), report)], &wanted);
+        assert_eq!(known.update(&[], &wanted).len(), 1);
+
+        wanted.nodes.insert(NodeId(2), NodeRow { state: NodeState::Removed.into(), ..NodeRow::default() });
+        assert!(known.update(&[], &wanted).is_empty());
+    }
+}

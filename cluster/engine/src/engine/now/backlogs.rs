@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use abide_api::{Backlog, HandlerNow, Now, ProblemKind, ProblemRow, Severity, Status, Time};
+use abide_inspect::HeldKey;
 use abide_model::id::Millis;
 
 use super::command;
@@ -16,6 +17,8 @@ const NOTE_MS: u64 = 10_000;
 const PERIOD_GROWTH_MIN: i64 = 5;
 /// Its longest wait must also have grown by more than this fraction of `handlers.problem_after`.
 const WAIT_GROWTH_DIVISOR: u64 = 8;
+/// A backlog that is older than all periods need only grow by this many invocations in them together.
+const SLOW_GROWTH_MIN: i64 = 3;
 
 /// The sums of all nodes for one handler.
 #[derive(Default)]
@@ -30,15 +33,25 @@ struct HandlerWork {
 }
 
 impl HandlerWork {
-    fn grows_steadily(&self, patience_ms: u64) -> bool {
-        let wait_growth_ms = self.since_without_growth.0.0.saturating_sub(self.backlog.since.0.0);
-        wait_growth_ms > patience_ms / WAIT_GROWTH_DIVISOR
-            && self.growth_by_period.iter().all(|growth| *growth >= PERIOD_GROWTH_MIN)
+    fn has_aged(&self, patience_ms: u64) -> bool {
+        self.since_without_growth.0.0.saturating_sub(self.backlog.since.0.0) > patience_ms / WAIT_GROWTH_DIVISOR
+    }
+
+    fn grows_steadily(&self) -> bool {
+        self.growth_by_period.iter().all(|growth| *growth >= PERIOD_GROWTH_MIN)
+    }
+
+    /// A second batch adds to a backlog in only one period.
+    fn grows_slowly(&self) -> bool {
+        let growths = || self.growth_by_period.iter().copied();
+        growths().all(|growth| growth >= 0)
+            && growths().filter(|growth| *growth > 0).count() > 1
+            && growths().sum::<i64>() >= SLOW_GROWTH_MIN
     }
 }
 
 /// Adds the counts to the handlers of `now`, and their problems to its rows. Returns the rows of backlogs.
-pub(super) fn add(now: &mut Now, reports: &[UnfinishedReport], norms: &Norms) -> Vec<ProblemRow> {
+pub(super) fn add(now: &mut Now, reports: &[UnfinishedReport], keys: &[HeldKey], norms: &Norms) -> Vec<ProblemRow> {
     let mut rows = Vec::new();
     for (name, work) in sum(reports, now.at) {
         // The counts may be a second older than the tables, which have no work of this handler any more.
@@ -48,7 +61,7 @@ pub(super) fn add(now: &mut Now, reports: &[UnfinishedReport], norms: &Norms) ->
         };
         handler.failing = work.failing;
         handler.backlog = Some(work.backlog).filter(|backlog| backlog.total() > 0);
-        rows.extend(backlog_row(&name, &work, norms, now.at));
+        rows.extend(backlog_row(&name, &work, keys, norms, now.at));
         if work.failing > 0 {
             let is_running = handler.counts.contains_key(&Status::Running);
             report_failing(&mut now.problems, &name, work.failing, is_running);
@@ -85,7 +98,13 @@ fn sum(reports: &[UnfinishedReport], now: Time) -> BTreeMap<HandlerName, Handler
 }
 
 /// The module `standstill` judges the queues of single keys and limits.
-fn backlog_row(name: &HandlerName, work: &HandlerWork, norms: &Norms, now: Time) -> Option<ProblemRow> {
+fn backlog_row(
+    name: &HandlerName,
+    work: &HandlerWork,
+    keys: &[HeldKey],
+    norms: &Norms,
+    now: Time,
+) -> Option<ProblemRow> {
     let HandlerName { service, handler } = name;
     let backlog = work.backlog;
     let waited_ms = now.0.0.saturating_sub(backlog.since.0.0);
@@ -98,9 +117,17 @@ fn backlog_row(name: &HandlerName, work: &HandlerWork, norms: &Norms, now: Time)
     let still_ms = work.slots_still_ms.min(without_end_ms);
     let expected_ms = work.limit_period_ms.max(norms.declared_ms(name).unwrap_or_default());
     let largest = [(backlog.key, "key"), (backlog.slot, "slot"), (backlog.permit, "permit")].into_iter().max()?.1;
+    // Messages also collect behind healthy holders, such as approvals.
+    let is_busy = |key: &HeldKey| {
+        let has_moved = now.0 < key.since.0.plus(norms.patience_ms);
+        key.object.service == *service && has_moved && key.waiting.cast_signed() >= SLOW_GROWTH_MIN
+    };
+    let is_old = waited_ms > GROWTH_PERIODS as u64 * norms.patience_ms / 2;
+    let falls_behind = is_old && work.grows_slowly() && (largest != "key" || keys.iter().any(is_busy));
+    let grows = (work.grows_steadily() || falls_behind) && work.has_aged(norms.patience_ms);
     let (severity, detail, outlook, lasted_ms) = if still_ms > norms.allowance_ms(name) {
         (Severity::Warning, "slot", "; no slot becomes free", waited_ms)
-    } else if work.grows_steadily(norms.patience_ms) && waited_ms > expected_ms {
+    } else if grows && waited_ms > expected_ms {
         // The growth has reached into the earliest period.
         (Severity::Warning, largest, "; the backlog grows", waited_ms.max(norms.patience_ms))
     } else {
@@ -185,7 +212,7 @@ mod tests {
     }
 
     fn add(now: &mut Now, reports: &[UnfinishedReport]) -> Vec<ProblemRow> {
-        super::add(now, reports, &Norms::new([].into_iter(), Registry::builder().build(), 300_000, Millis(NOW_MS)))
+        super::add(now, reports, &[], &Norms::new([].into_iter(), Registry::builder().build(), 300_000, Millis(NOW_MS)))
     }
 
     #[test]
@@ -216,6 +243,21 @@ mod tests {
         assert_eq!(severity(&[grown([45; 3], 120_000)]), Severity::Note, "the service keeps up with more work");
         let limited = UnfinishedReport { limit_period_ms: 600_000, ..grown([45; 3], 0) };
         assert_eq!(severity(&[limited]), Severity::Note, "the limit's period is not over");
+    }
+
+    #[test]
+    fn old_backlog_is_a_warning_even_if_it_grows_slowly() {
+        let grown = |growths: [i64; GROWTH_PERIODS]| UnfinishedReport {
+            growth_by_period: growths.into(),
+            since_without_growth: Some(NOW_MS - 250_000),
+            slots_still_ms: Some(0),
+            ..report(500_000)
+        };
+        let severity = |report| add(&mut now(), &[report])[0].severity;
+        assert_eq!(severity(grown([1, 0, 2])), Severity::Warning);
+        assert_eq!(severity(grown([0, 50, 0])), Severity::Note, "a second batch has arrived");
+        let behind_approvals = UnfinishedReport { waiting_for_key: 9, waiting_for_slot: 0, ..grown([1, 0, 2]) };
+        assert_eq!(severity(behind_approvals), Severity::Note);
     }
 
     #[test]

@@ -61,6 +61,12 @@ impl Norms {
         self.declared_ms(name).unwrap_or(usual_ms).max(self.patience_ms)
     }
 
+    /// Like [`Self::allowance_ms`], for one native step. A flow that sleeps for days may have only quick ones.
+    pub(super) fn step_allowance_ms(&self, name: &HandlerName) -> u64 {
+        let usual_ms = (USUAL_FACTOR * f64::from(self.habits_of(name).longest_step_ms)) as u64;
+        self.declared_ms(name).unwrap_or(usual_ms).max(self.patience_ms)
+    }
+
     /// Returns the time beyond which an invocation is unlike the earlier ones, unless the handler declares a time or
     /// has too short a history.
     pub(super) fn unusual_ms(&self, name: &HandlerName) -> Option<u64> {

@@ -17,7 +17,9 @@ fn percent_max(status: RejectedStatus) -> u64 {
     match status {
         RejectedStatus::Failed | RejectedStatus::Unavailable => 20,
         RejectedStatus::Unauthenticated | RejectedStatus::Throttled => 90,
-        RejectedStatus::Invalid | RejectedStatus::NotFound => 100,
+        RejectedStatus::Invalid | RejectedStatus::Forbidden | RejectedStatus::NotFound | RejectedStatus::Abandoned => {
+            100
+        }
     }
 }
 
@@ -27,9 +29,12 @@ fn advice(status: RejectedStatus) -> &'static str {
         RejectedStatus::Unauthenticated => {
             "compare the clients' tokens with `abide tokens list` and the `auth.jwt` settings"
         }
+        RejectedStatus::Forbidden => "compare the roles and claims of the clients' tokens with the handler's `require`",
         RejectedStatus::NotFound => "clients still call this handler, so bring it back or update them",
         RejectedStatus::Throttled => "slow the clients down, or raise the limit that the message names",
-        RejectedStatus::Failed | RejectedStatus::Unavailable => "repair the part that the message names",
+        RejectedStatus::Abandoned | RejectedStatus::Failed | RejectedStatus::Unavailable => {
+            "repair the part that the message names"
+        }
     }
 }
 
@@ -44,7 +49,10 @@ pub(super) fn rows(reports: &[RequestReport], norms: &Norms) -> Vec<ProblemRow> 
         let is_incident = habits.admissions.is_incident(norms.now, norms.patience_ms);
         for status in RejectedStatus::ALL {
             let is_latest = habits.rejected_status == u32::from(status.code());
-            rows.extend(row(&name, &nodes, status, (is_incident && is_latest).then_some(habits.admissions)));
+            // A route may refuse on purpose, or have only bots as its callers.
+            let only_refuses = name.service.is_empty() && habits.admissions.passes == 0 && status.code() < 499;
+            let streak = (is_incident && is_latest && !only_refuses).then_some(habits.admissions);
+            rows.extend(row(&name, &nodes, status, streak));
         }
     }
     rows
@@ -81,10 +89,14 @@ fn row(
         ..ProblemRow::default()
     };
     if name.service.is_empty() {
+        let fate = match status {
+            RejectedStatus::Abandoned => "had no response before their clients gave up".to_owned(),
+            _ => format!("got {code} or a similar status"),
+        };
         return Some(ProblemRow {
             kind: ProblemKind::Route,
             name: name.handler.clone(),
-            cause: format!("{count} of the last {total} requests got {code} or a similar status"),
+            cause: format!("{count} of the last {total} requests {fate}"),
             action: Some("read the program's log, and check what the route calls".to_owned()),
             ..row
         });
@@ -108,7 +120,7 @@ mod tests {
     use abide_sdk::Registry;
 
     use super::*;
-    use crate::activity::Activity;
+    use crate::activity::{Activity, Habits, HabitsReport};
 
     fn causes(status: RejectedStatus, rejected: u32, answered: u32) -> Vec<String> {
         let activity = Activity::default();
@@ -117,6 +129,19 @@ mod tests {
         (0..answered).for_each(|_| requests.answered(200));
         let norms = Norms::new([].into_iter(), Registry::builder().build(), 300_000, Millis(0));
         rows(&activity.report_requests(), &norms).into_iter().map(|row| row.cause).collect()
+    }
+
+    #[test]
+    fn streak_of_403_is_a_problem_unless_a_route_never_succeeded() {
+        let is_problem = |service: &str, passes| {
+            let admissions = Streak { passes, length: 40, first_at: 1, last_at: 400_000, ..Streak::default() };
+            let habits = Habits { admissions, rejected_status: 403, ..Habits::default() };
+            let report = HabitsReport { service: service.to_owned(), handler: "h".to_owned(), habits };
+            let norms = Norms::new([report].iter(), Registry::builder().build(), 300_000, Millis(400_000));
+            !rows(&[], &norms).is_empty()
+        };
+        assert_eq!([is_problem("S", 0), is_problem("", 9), is_problem("", 0)], [true, true, false]);
+        assert_eq!(RejectedStatus::of(403), Some(RejectedStatus::Forbidden));
     }
 
     #[test]

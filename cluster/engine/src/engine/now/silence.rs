@@ -29,7 +29,10 @@ pub(super) fn rows(reports: impl Iterator<Item = SilentHandler>, norms: &Norms, 
 
 fn row(report: SilentHandler, norms: &Norms, Time(now): Time) -> ProblemRow {
     let SilentHandler { service, handler, requests, invocation, silent_ms, hint, step } = report;
-    let is_overdue = silent_ms > norms.allowance_ms(&HandlerName::new(&service, &handler));
+    let name = HandlerName::new(&service, &handler);
+    // A deployment does not report the durations of its steps.
+    let is_overdue =
+        silent_ms > if step.is_some() { norms.step_allowance_ms(&name) } else { norms.allowance_ms(&name) };
     let describe = format!("`abide inv describe {invocation}`");
     let cause = match &step {
         Some(step) => format!("step `{step}` has run for over a minute without a result or a timeout"),

@@ -5,6 +5,7 @@ use axum::body::Body;
 use axum::routing::{get, post};
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, header};
+use tokio::io::AsyncWriteExt as _;
 use tokio::sync::Notify;
 
 use super::*;
@@ -49,6 +50,31 @@ async fn paths_of_the_ingress_win_over_routes() {
     assert_eq!(client::get(ingress.addr, "/Counter/k/missing").await.status, 404);
     assert_eq!(client::get(ingress.addr, "/Greeter").await.body, "about");
     assert_eq!(client::post(ingress.addr, "/api/echo", "not JSON").await.body, "not JSON");
+}
+
+#[tokio::test]
+async fn route_whose_clients_give_up_becomes_a_problem() {
+    let (entered, mut entries) = tokio::sync::mpsc::channel(1);
+    let hang = async move || {
+        entered.send(()).await.unwrap();
+        std::future::pending::<()>().await;
+    };
+    let ingress = TestIngress::open(settings().with_router(Some(Router::new().route("/report", get(hang)))));
+    let engine = &ingress.node.engine;
+    engine.driver().activity().set_patience(Duration::from_millis(50));
+    for _ in 0..2_000 {
+        let mut client = tokio::net::TcpStream::connect(ingress.addr).await.unwrap();
+        client.write_all(b"GET /report HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
+        entries.recv().await;
+        // After a plain close, the listener would wait for seconds.
+        client.set_zero_linger().unwrap();
+        drop(client);
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        if let Some(row) = engine.overview().now().await.problems.iter().find(|row| row.name == "GET /report") {
+            return assert_eq!(row.detail.as_deref(), Some("499"));
+        }
+    }
+    panic!("the route has no problem");
 }
 
 #[tokio::test]

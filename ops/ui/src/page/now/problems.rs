@@ -38,7 +38,7 @@ fn example(problem: &ProblemRow) -> Option<&WhyLink> {
 }
 
 fn is_stalled_limit(problem: &ProblemRow) -> bool {
-    problem.kind == ProblemKind::Deadlock && problem.why.is_none()
+    problem.kind == ProblemKind::Deadlock && problem.why.is_none() && problem.service.is_none()
 }
 
 fn row(visit: &Visit, problem: &ProblemRow) -> Html {
