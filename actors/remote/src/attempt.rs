@@ -329,7 +329,8 @@ impl<S: MessageSource> Execution for RemoteAttempt<S> {
             }
         }
 
-        // A batch is proposed with `seen`, which a flush would raise beyond its messages. The next poll flushes instead.
+        // The host proposes a batch with `seen`, so a flush now would count entries that its messages precede.
+        // The poll after the batch flushes instead.
         let messages = self.buffered.take_if_due(cx);
         if messages.is_empty() {
             self.source.flush(cx);

@@ -20,7 +20,7 @@ const DRAIN_TIME: Duration = Duration::from_secs(5);
 
 /// The failure of a request or a response on an open connection.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TransportError {
+pub(crate) enum ExchangeError {
     #[error(transparent)]
     Http1(#[from] hyper::Error),
     #[error(transparent)]
@@ -29,7 +29,7 @@ pub(crate) enum TransportError {
     Frozen,
 }
 
-/// It keeps its place on the connection until it is dropped.
+/// A body keeps its place on the connection until it is dropped.
 pub(crate) enum ResponseBody {
     Http1 {
         body: Incoming,
@@ -44,7 +44,7 @@ pub(crate) enum ResponseBody {
 }
 
 impl ResponseBody {
-    pub(crate) fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, TransportError>>> {
+    pub(crate) fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, ExchangeError>>> {
         match self {
             Self::Http1 { body, .. } => {
                 let frame = ready!(Pin::new(body).poll_frame(cx));
@@ -84,7 +84,7 @@ impl ResponseBody {
 
 impl Body for ResponseBody {
     type Data = Bytes;
-    type Error = TransportError;
+    type Error = ExchangeError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         self.poll_data(cx).map_ok(Frame::data)

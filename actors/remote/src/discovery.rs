@@ -9,7 +9,7 @@ use http::{HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use tokio::time::{sleep, timeout};
 
-use crate::body::{ResponseBody, TransportError};
+use crate::body::{ExchangeError, ResponseBody};
 use crate::endpoint::{Address, ConnectError, Endpoint, HttpAddress};
 use crate::function::{COLD_START_TIME, FunctionLink, FunctionRequest, InvokeError};
 use crate::manifest::{Manifest, ManifestError};
@@ -118,7 +118,7 @@ async fn fetch_over_http(endpoint: &Endpoint, address: &HttpAddress) -> Result<D
     nothing.close();
     let response = channel.send(request, &nothing).await.map_err(|error| match error {
         // An HTTP/1.1 server rejects the HTTP/2 preface as a bad request, which is no valid frame.
-        TransportError::Http2(error) if !error.is_io() => DiscoveryError::Http1.into(),
+        ExchangeError::Http2(error) if !error.is_io() => DiscoveryError::Http1.into(),
         error => broken(with_causes(&error)),
     })?;
     read_manifest(response).await

@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::body::{ResponseBody, TransportError};
+use crate::body::{ExchangeError, ResponseBody};
 use crate::connect::connect;
 use crate::function::{FunctionInvoker, FunctionLink, FunctionTarget};
 use crate::gate::KnownRules;
@@ -160,7 +160,7 @@ impl RequestChannel {
         self,
         head: Request<()>,
         outbox: &RequestQueue,
-    ) -> Result<Response<ResponseBody>, TransportError> {
+    ) -> Result<Response<ResponseBody>, ExchangeError> {
         match self.link {
             OpenedLink::Http1(mut lease) => {
                 let response = lease.sender().send_request(head.map(|()| outbox.body())).await?;

@@ -17,7 +17,7 @@ use abide_model::protocol::Failure;
 use abide_sdk::host::RemoteFailure;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Uri, header};
 
-use crate::body::{ResponseBody, TransportError};
+use crate::body::{ExchangeError, ResponseBody};
 use crate::endpoint::{Address, Endpoint, HttpAddress};
 use crate::frame::{Decoder, OversizedMessage, ProtocolFrame};
 use crate::function::FunctionLink;
@@ -169,7 +169,7 @@ impl Exchange {
             };
             match sent {
                 Ok(response) => return Ok(response),
-                Err(error @ TransportError::Frozen) => return Err(self.frozen(&error)),
+                Err(error @ ExchangeError::Frozen) => return Err(self.frozen(&error)),
                 // The server may have closed the pooled connection unnoticed.
                 Err(_) if is_reused && self.outbox.rewind() => fresh = true,
                 Err(error) => return Err(failed(format!("the connection failed: {}", with_causes(&error)))),
@@ -204,7 +204,7 @@ impl Exchange {
                 }
                 None if decoder.is_partial() => failed("the response ended within a message"),
                 None => failed("the response ended before the handler did"),
-                Some(Err(error @ TransportError::Frozen)) => self.frozen(&error),
+                Some(Err(error @ ExchangeError::Frozen)) => self.frozen(&error),
                 // HTTP/1.1 has no pings.
                 Some(Err(error)) if timeouts.waited() >= self.endpoint.ping_timeout() => self.frozen(&error),
                 Some(Err(error)) => failed(format!("the response broke off: {}", with_causes(&error))),
@@ -214,7 +214,7 @@ impl Exchange {
     }
 
     /// Explains a connection that failed after a long silence.
-    fn frozen(&self, error: &TransportError) -> RemoteFailure {
+    fn frozen(&self, error: &ExchangeError) -> RemoteFailure {
         self.endpoint.seems_frozen.store(true, Ordering::Relaxed);
         failed(format!(
             "the connection ended after more than {:?} of silence ({}): the process may be frozen, or a handler blocks it \

@@ -16,7 +16,7 @@ use h2::{Ping, PingPong, RecvStream, SendStream};
 use http::{HeaderMap, HeaderName, Request, Response, header};
 use tokio::time::{sleep, sleep_until, timeout};
 
-use crate::body::TransportError;
+use crate::body::ExchangeError;
 use crate::corked::CorkedSocket;
 use crate::endpoint::Io;
 use crate::outbox::{RequestChunk, RequestQueue};
@@ -56,8 +56,8 @@ struct Http2Status {
 }
 
 impl Http2Status {
-    fn explain(&self, error: h2::Error) -> TransportError {
-        if self.is_frozen.load(Ordering::Relaxed) { TransportError::Frozen } else { TransportError::Http2(error) }
+    fn explain(&self, error: h2::Error) -> ExchangeError {
+        if self.is_frozen.load(Ordering::Relaxed) { ExchangeError::Frozen } else { ExchangeError::Http2(error) }
     }
 }
 
@@ -107,7 +107,7 @@ impl Http2Link {
         self,
         head: Request<()>,
         outbox: &RequestQueue,
-    ) -> Result<Response<Http2Stream>, TransportError> {
+    ) -> Result<Response<Http2Stream>, ExchangeError> {
         let Self { mut sender, status } = self;
         let is_empty = outbox.is_fully_sent();
         let (mut response, stream) = sender.send_request(head, is_empty).map_err(|error| {
@@ -191,7 +191,7 @@ impl Http2Stream {
         self.request.flush(cx);
     }
 
-    pub(crate) fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, TransportError>>> {
+    pub(crate) fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, ExchangeError>>> {
         let Some(data) = ready!(self.response.poll_data(cx)) else { return Poll::Ready(None) };
         let data = data.map_err(|error| self.status.explain(error))?;
 
@@ -313,7 +313,7 @@ mod tests {
 
         let sent = link.clone().send(head(), &RequestQueue::default()).await;
 
-        assert!(matches!(sent, Err(TransportError::Frozen)) && link.is_closed());
+        assert!(matches!(sent, Err(ExchangeError::Frozen)) && link.is_closed());
         assert_eq!(start.elapsed(), PING_INTERVAL + PING_TIMEOUT_MIN);
     }
 }
