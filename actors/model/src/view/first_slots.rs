@@ -1,7 +1,7 @@
 //! Finds the first slot of each mailbox lane, for the passes that search all keys for due turns.
 //!
-//! A store seeks many times slower than it reads the next row. Most lanes have one slot, but some have millions. One scan
-//! therefore passes the short lanes, and only a long lane causes another seek.
+//! A store seeks many times slower than it reads the next row. Most lanes have one slot, but some have millions. One
+//! scan therefore passes the short lanes, and only a long lane causes another seek.
 
 use std::ops::ControlFlow;
 
