@@ -150,11 +150,11 @@ impl Overlay {
             self.recent.move_into(&mut self.active);
         }
         for mut write in writes {
-            if write.key.first() == Some(&Prepared::TAG) {
-                *self.has_no_prepared_turns.get_mut() = false;
-            }
             if self.recent.absorb(&mut write) {
                 continue;
+            }
+            if write.key.first() == Some(&Prepared::TAG) {
+                *self.has_no_prepared_turns.get_mut() = false;
             }
             if indexes::is_index_key(&write.key) {
                 if write.op != WriteOp::Delete {
