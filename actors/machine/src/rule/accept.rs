@@ -290,6 +290,9 @@ pub(crate) fn answer_if_known(
     if erasure::remains::answer(txn, request, id, invoke)? {
         return Ok(true);
     }
+    if txn.is_surely_unused(id)? {
+        return Ok(false);
+    }
     // Even a request that retains nothing needs this lookup, because its rows would replace a retained journal.
     let stored = super::id_reuse::result_for(txn, id, invoke)?;
     if is_second_run(txn, id, invoke)? {
