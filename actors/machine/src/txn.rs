@@ -204,7 +204,7 @@ impl<'v> Txn<'v> {
     }
 
     /// Returns an encoded row, with this command's writes.
-    fn get_raw(&self, key: &RowKey) -> Result<Option<Bytes>, ReadError> {
+    pub(crate) fn get_raw(&self, key: &RowKey) -> Result<Option<Bytes>, ReadError> {
         match self.writes.get(key) {
             Some(WriteOp::Put(value) | WriteOp::Insert(value)) => Ok(Some(value.clone())),
             Some(WriteOp::Delete) => Ok(None),
