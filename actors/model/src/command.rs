@@ -1,5 +1,6 @@
 //! The commands of a partition's log. Each raft entry carries one batch of them, an [`Entry`].
 
+mod decoding;
 mod entry;
 mod meta;
 mod order;
