@@ -372,6 +372,12 @@ impl<'v> Txn<'v> {
         }
     }
 
+    /// Deletes the first `len` entries of a journal.
+    pub(crate) fn delete_journal(&mut self, id: InvocationId, len: u32) {
+        let keys = (0..len).map(|index| Journals::encode_key(&(id, index)));
+        self.writes.delete_ascending(keys, &mut self.transition.unstored);
+    }
+
     /// Filters and maps all rows of `T` as they were before this command. Keeps only the results, because there may be
     /// millions of rows.
     pub(crate) fn pick_before<T: Table, R>(
