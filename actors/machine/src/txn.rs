@@ -324,6 +324,11 @@ impl<'v> Txn<'v> {
         self.writes.add(Completions::encode_key(&id), WriteOp::Insert(result::pointer(expires_at)));
     }
 
+    /// Returns `false` only if this command has no write to `T`.
+    pub(crate) fn may_have_written<T: Table>(&self) -> bool {
+        self.writes.may_touch(T::TAG)
+    }
+
     /// Returns this command's writes to `T`. Unlike [`Txn::changed`], it reads nothing.
     pub(crate) fn written<T: Table>(&self) -> impl Iterator<Item = (&RowKey, &WriteOp)> {
         self.writes.may_touch(T::TAG).then(|| self.writes.of_table(T::TAG)).into_iter().flatten()
