@@ -33,8 +33,8 @@ const FLUSHED_TABLES: u8 = 8;
 /// Target size of a merged table. Its product with [`FLUSHED_TABLES`] sets the sizes of all levels, and must not shrink:
 /// fjall may find no merge for an overfull level of larger tables, and then halts all writes.
 const TABLE_BYTES: u64 = 32 << 20;
-/// The same for the results. They change only at their ends, so a small first level saves most of its rewrites, and
-/// the merges below it touch few tables.
+/// The same for the results. A small first level saves most of its rewrites. The results change only at their ends,
+/// so the merges below it touch few tables beside those of their index.
 pub(crate) const RESULT_TABLE_BYTES: u64 = 8 << 20;
 
 /// The smallest memtable that [`is_flush_due`] selects.
