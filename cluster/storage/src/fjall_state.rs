@@ -38,8 +38,8 @@ const ADVICE: &str = "replace a cluster member with an empty folder, or restore 
 /// Sizes of the state store.
 ///
 /// Pinned filters and indexes take additional memory: up to 10 bits per row, and one key per 4 KiB. Tables from older
-/// builds may take 20 bits per row until they are compacted. From about 3 GiB on, both go through the cache in 4 KiB
-/// pieces.
+/// builds may take 20 bits per row until they are compacted. Both go through the cache in 4 KiB pieces once the tables
+/// of the main keyspace reach about 3 GiB, or those of the results 0.7 GiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct FjallStateSettings {

@@ -6,8 +6,9 @@
 //! The filter and index of every table stay in memory.
 //! By default fjall pins them only for the newest tables. On lower levels a filter is one block. Once it outgrows a
 //! cache shard, every `get` reads and verifies all of it. With 10 million small rows, pinning takes 15 MB and raises
-//! random reads from 1,000 to 55,000 per second. From about 3 GiB on, fjall splits filters and indexes into cached 4
-//! KiB pieces, which limits memory use.
+//! random reads from 1,000 to 55,000 per second. From the third level on, fjall splits filters and indexes into cached
+//! 4 KiB pieces, which limits memory use. The main keyspace reaches that level at about 3 GiB of tables, and the
+//! results at 0.7 GiB.
 //!
 //! fjall stores these options when it creates a keyspace and ignores later values. Copying an older store into a new
 //! keyspace would take minutes and twice the disk space. This module instead rewrites the stored options atomically
