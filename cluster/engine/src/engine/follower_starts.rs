@@ -4,15 +4,13 @@
 //! the requests wait that are likely to cause the follower's first entry: those of the task that created it, and those
 //! to its object. Other requests pass, so an unavailable partition delays no unrelated work.
 
-use std::collections::{BTreeMap, HashMap};
-use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use abide_model::id::ObjectId;
 use abide_sdk::client::{BoxFuture, BoxStream, OutgoingRequest, TransportError};
 use bytes::Bytes;
-use futures_util::future::Shared;
+use futures_util::future::{Shared, join_all};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -23,8 +21,6 @@ use tokio::task;
 const TAIL: u64 = u64::MAX;
 
 type Pages = BoxStream<Result<Bytes, TransportError>>;
-/// Ends with a follower's first page, or when the follower is dropped. Any waiter can drive it.
-type FirstRead = Shared<BoxFuture<'static, ()>>;
 
 /// The followers whose first read is in flight. Clones share them. The limit of watches bounds their number.
 #[derive(Clone, Default)]
@@ -34,24 +30,15 @@ pub(crate) struct FollowerStarts(Arc<PendingStarts>);
 struct PendingStarts {
     /// Whether `starts` has any. It saves most requests the lock.
     has_any: AtomicBool,
-    starts: Mutex<ListedStarts>,
+    starts: Mutex<Vec<FollowerStart>>,
 }
 
-/// Lists each read under its task and its object, so that no request visits the reads of other callers.
-#[derive(Default)]
-struct ListedStarts {
-    /// The number of the next read.
-    next: u64,
-    /// A read removes itself before it ends.
-    reads: HashMap<StartScope, BTreeMap<u64, FirstRead>>,
-}
-
-/// The requests that wait for a read.
-#[derive(Clone, PartialEq, Eq, Hash)]
-enum StartScope {
+struct FollowerStart {
     /// `None` outside of a spawned task.
-    Task(Option<task::Id>),
-    Object(ObjectId),
+    task: Option<task::Id>,
+    object: ObjectId,
+    /// Ends with the first page, or when the follower is dropped. Any waiter can drive it.
+    read: Shared<BoxFuture<'static, ()>>,
 }
 
 impl FollowerStarts {
@@ -66,39 +53,29 @@ impl FollowerStarts {
         if from != TAIL {
             return subscribe(request);
         }
-        let scopes = StartScope::all_of(slice::from_ref(&request));
+        let object = ObjectId { service: request.service.clone(), key: request.key.clone().unwrap_or_default() };
         let pages = subscribe(request);
         let (mut sender, receiver) = oneshot::channel();
-
-        let mut starts = self.0.starts.lock();
-        let number = starts.next;
-        starts.next += 1;
-        // The list owns the read, so a strong reference would keep both after the node has stopped.
-        let (pending, own_scopes) = (Arc::downgrade(&self.0), scopes.clone());
         let read = async move {
-            let page = tokio::select! {
+            let (first, rest) = tokio::select! {
                 biased;
-                () = sender.closed() => None,
-                page = pages.into_future() => Some(page),
+                () = sender.closed() => return,
+                page = pages.into_future() => page,
             };
-            if let Some((first, rest)) = page {
-                // The follower may have been dropped since.
-                let _ = sender.send(stream::iter(first).chain(rest));
-            }
-            if let Some(pending) = pending.upgrade() {
-                pending.remove(&own_scopes, number);
-            }
+            // The follower may have been dropped since.
+            let _ = sender.send(stream::iter(first).chain(rest));
         };
         let read = read.boxed().shared();
-        for scope in scopes {
-            starts.reads.entry(scope).or_default().insert(number, read.clone());
-        }
-        self.0.has_any.store(true, Ordering::Release);
-        drop(starts);
-
         if let Ok(runtime) = Handle::try_current() {
             runtime.spawn(read.clone());
         }
+
+        let mut starts = self.0.starts.lock();
+        starts.retain(FollowerStart::is_pending);
+        starts.push(FollowerStart { task: task::try_id(), object, read: read.clone() });
+        self.0.has_any.store(true, Ordering::Release);
+        drop(starts);
+
         let pages = async move {
             read.await;
             stream::iter(receiver.await).flatten()
@@ -112,24 +89,15 @@ impl FollowerStarts {
         if !self.0.has_any.load(Ordering::Acquire) {
             return None;
         }
-        let mut scopes = StartScope::all_of(requests);
-        let starts = self.0.starts.lock();
-        scopes.retain(|scope| starts.reads.contains_key(scope));
-        let end = starts.next;
+        let task = task::try_id();
+        let mut starts = self.0.starts.lock();
+        starts.retain(FollowerStart::is_pending);
+        self.0.has_any.store(!starts.is_empty(), Ordering::Release);
+        let is_awaited =
+            |start: &&FollowerStart| start.task == task || requests.iter().any(|request| start.follows(request));
+        let reads: Vec<_> = starts.iter().filter(is_awaited).map(|start| start.read.clone()).collect();
         drop(starts);
-        if scopes.is_empty() {
-            return None;
-        }
-
-        let pending = Arc::clone(&self.0);
-        Some(Box::pin(async move {
-            for scope in scopes {
-                // Reads mostly end in their order, so the others are gone after the wait for the newest.
-                while let Some(read) = pending.newest_before(&scope, end) {
-                    read.await;
-                }
-            }
-        }))
+        (!reads.is_empty()).then(|| join_all(reads).map(drop).boxed())
     }
 
     /// Awaits [`FollowerStarts::before`].
@@ -140,36 +108,13 @@ impl FollowerStarts {
     }
 }
 
-impl PendingStarts {
-    fn newest_before(&self, scope: &StartScope, end: u64) -> Option<FirstRead> {
-        let starts = self.starts.lock();
-        let (_, read) = starts.reads.get(scope)?.range(..end).next_back()?;
-        Some(read.clone())
+impl FollowerStart {
+    fn is_pending(&self) -> bool {
+        self.read.peek().is_none()
     }
 
-    fn remove(&self, scopes: &[StartScope], number: u64) {
-        let mut starts = self.starts.lock();
-        for scope in scopes {
-            let Some(reads) = starts.reads.get_mut(scope) else { continue };
-            reads.remove(&number);
-            if reads.is_empty() {
-                starts.reads.remove(scope);
-            }
-        }
-        self.has_any.store(!starts.reads.is_empty(), Ordering::Release);
-    }
-}
-
-impl StartScope {
-    /// Returns the current task, and the objects of `requests`.
-    fn all_of(requests: &[OutgoingRequest]) -> Vec<Self> {
-        let mut scopes = vec![Self::Task(task::try_id())];
-        for request in requests {
-            if let Some(key) = request.key.clone() {
-                scopes.push(Self::Object(ObjectId { service: request.service.clone(), key }));
-            }
-        }
-        scopes
+    fn follows(&self, request: &OutgoingRequest) -> bool {
+        request.service == self.object.service && request.key.as_ref() == Some(&self.object.key)
     }
 }
 
@@ -205,28 +150,5 @@ mod tests {
         drop(follower);
         own_wait.await;
         assert!(starts.before(&[request("a")]).is_none());
-    }
-
-    #[tokio::test]
-    async fn request_after_many_starts_holds_one_read_and_outlasts_all_earlier_ones() {
-        let starts = FollowerStarts::default();
-        let follow = |key: &str| starts.begin(request(key), TAIL, |_| Box::pin(stream::pending()));
-        let count_handles = || -> usize {
-            let listed = starts.0.starts.lock();
-            listed.reads[&StartScope::Task(task::try_id())].values().filter_map(Shared::strong_count).sum()
-        };
-        let mut followers: Vec<_> = (0..100).map(|number| follow(&number.to_string())).collect();
-
-        let handles = count_handles();
-        let mut wait = starts.before(&[]).unwrap();
-        assert!((&mut wait).now_or_never().is_none());
-        assert_eq!(count_handles(), handles + 1);
-
-        let _later = follow("later");
-        followers.truncate(1);
-        assert!((&mut wait).now_or_never().is_none());
-        followers.clear();
-        wait.await;
-        assert_eq!(starts.0.starts.lock().reads.len(), 2);
     }
 }
