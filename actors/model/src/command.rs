@@ -1,6 +1,5 @@
 //! The commands of a partition's log. Each raft entry carries one batch of them, an [`Entry`].
 
-mod decoding;
 mod entry;
 mod meta;
 mod order;

@@ -9,7 +9,6 @@ mod entry;
 pub mod scope;
 pub mod sharing;
 pub mod step_mark;
-mod steps;
 
 use bytes::Bytes;
 use prost::Message;

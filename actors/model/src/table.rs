@@ -221,7 +221,7 @@ table! {
 }
 table! {
     /// Invocations from acceptance to completion.
-    Invocations, 0x02, "invocations", InvocationId => InvocationRow as encoding::invocation,
+    Invocations, 0x02, "invocations", InvocationId => InvocationRow,
     |key, out| { out.invocation(*key); }, |parts| { parts.invocation() },
     |key, _value| RowOwner::invocation(*key)
 }

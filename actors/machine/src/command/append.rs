@@ -22,6 +22,7 @@ use abide_model::protocol::{Code, Failure, Output, OutputResult, PlainCommand, R
 use abide_model::table::{Empty, InvocationRow, Journals, Status};
 use abide_model::trace::SpanOutcome;
 use abide_model::view::ReadError;
+use prost::Message as _;
 
 use crate::decoded::StepEntry;
 use crate::history;
@@ -249,11 +250,11 @@ fn step(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, message: FlowMessage)
             Ok(Ok(AppendStep::Continue))
         }
         Code::RUN => {
-            let Some(completion) = PlainCommand::completion_of(&raw.payload) else {
+            let Ok(run) = PlainCommand::decode(&*raw.payload) else {
                 return Ok(Err(Violation::new("a Run does not decode")));
             };
             let index = attempt.append(txn, raw);
-            attempt.last_step = Some(StepEntry { index, completion });
+            attempt.last_step = Some(StepEntry { index, completion: run.result_completion_id });
             Ok(Ok(AppendStep::Continue))
         }
         // Eager reads and custom entries are only recorded for replay.

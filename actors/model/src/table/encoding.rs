@@ -1,17 +1,16 @@
 //! Encodes the rows that every flow writes, with the same bytes as [`codec::encode`] and fewer allocations.
 
-mod invocation;
-
 use bytes::Bytes;
 use prost::Message as _;
 
 use super::{CountRow, JournalRow, ReadyRow};
 use crate::codec::{self, VERSION};
-use crate::wire::WireWriter;
-pub(super) use invocation::invocation;
 
-/// The protobuf key of a number with the tag 1.
+/// The keys of protobuf fields: the tag times eight, plus 2 for bytes.
 const FIRST_NUMBER: u8 = 0x08;
+const SECOND_BYTES: u8 = 0x12;
+const THIRD_NUMBER: u8 = 0x18;
+const FOURTH_NUMBER: u8 = 0x20;
 /// The first number that needs a second byte as a varint.
 const VARINT_BASE: u8 = 0x80;
 
@@ -29,13 +28,14 @@ static SMALL_NUMBERS: [[u8; 3]; VARINT_BASE as usize] = {
 /// prost clones a field of type `Bytes` to encode it, and the first clone allocates.
 pub(super) fn journal_entry(row: &JournalRow) -> Bytes {
     let JournalRow { code, payload, appended_at, took_ms } = row;
-    let mut out = WireWriter(Vec::with_capacity(1 + row.encoded_len()));
-    out.0.push(VERSION);
-    out.number(1, *code);
-    out.bytes(2, payload);
-    out.number(3, *appended_at);
-    out.number(4, *took_ms);
-    out.0.into()
+    let mut bytes = Vec::with_capacity(1 + row.encoded_len());
+    bytes.push(VERSION);
+    put_number(&mut bytes, FIRST_NUMBER, (*code).into());
+    put_number(&mut bytes, SECOND_BYTES, payload.len() as u64);
+    bytes.extend_from_slice(payload);
+    put_number(&mut bytes, THIRD_NUMBER, *appended_at);
+    put_number(&mut bytes, FOURTH_NUMBER, (*took_ms).into());
+    bytes.into()
 }
 
 pub(super) fn count(row @ CountRow { count }: &CountRow) -> Bytes {
@@ -49,6 +49,20 @@ pub(super) fn ready(row @ ReadyRow { term, lease }: &ReadyRow) -> Bytes {
 fn small_number(number: u64) -> Option<Bytes> {
     let row = SMALL_NUMBERS.get(usize::try_from(number).ok()?)?;
     (number > 0).then(|| Bytes::from_static(row))
+}
+
+/// Protobuf omits a field whose value or length is 0.
+#[inline]
+fn put_number(bytes: &mut Vec<u8>, key: u8, mut number: u64) {
+    if number == 0 {
+        return;
+    }
+    bytes.push(key);
+    while number >= VARINT_BASE.into() {
+        bytes.push(number as u8 | VARINT_BASE);
+        number /= u64::from(VARINT_BASE);
+    }
+    bytes.push(number as u8);
 }
 
 #[cfg(test)]

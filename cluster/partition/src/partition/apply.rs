@@ -218,9 +218,6 @@ impl Partition {
         if leads && let Some(entry) = self.proposals.take_proposed(raft_entry) {
             return Ok(entry);
         }
-        if let Some(entry) = CommandEntry::decode_plain(&raft_entry.data) {
-            return Ok(entry);
-        }
         decode_entry(&raft_entry.data).map_err(|error| malformed(error.to_string()))
     }
 

@@ -3,11 +3,11 @@
 use abide_model::effect::Effect;
 use abide_model::id::Millis;
 use abide_model::protocol::{
-    Code, Notification, NotificationId, NotificationResult, ProposeRunCompletion, RawMessage, RunResult, Sleep, Void,
+    Code, Notification, NotificationId, NotificationResult, ProposeRunCompletion, RawMessage, RunResult, Sleep, Value,
+    Void,
 };
 use abide_model::table::{JournalRow, Journals, TimerKey, Timers};
 use abide_model::view::ReadError;
-use prost::Message as _;
 
 use super::{AppendStep, AppendingAttempt, StepResult, Violation};
 use crate::history;
@@ -33,18 +33,18 @@ pub(super) fn run_completion(txn: &mut Txn<'_>, attempt: &mut AppendingAttempt, 
     let step = proposal.result_completion_id;
     deploy_wakeup::rescan_if_dropped(txn, &attempt.row, |claim| claim.request.completion == step)?;
     retries::end_step(&mut attempt.row, proposal.result_completion_id);
-    let encode =
-        |result| Notification { id: Some(NotificationId::Completion(step)), result: Some(result) }.encode_to_vec();
-    let payload = match proposal.result {
-        Some(RunResult::Value(content)) => Notification::encode_value(step, &content),
-        Some(RunResult::Failure(failure)) => encode(NotificationResult::Failure(failure)).into(),
-        None => encode(NotificationResult::Void(Void {})).into(),
+    let result = match proposal.result {
+        Some(RunResult::Value(content)) => NotificationResult::Value(Value { content }),
+        Some(RunResult::Failure(failure)) => NotificationResult::Failure(failure),
+        None => NotificationResult::Void(Void {}),
     };
+    let notification =
+        Notification { id: Some(NotificationId::Completion(proposal.result_completion_id)), result: Some(result) };
     let took_ms = if txn.has_level(history::STEP_DURATIONS) { proposal.took_ms } else { 0 };
     if let Some(target) = attempt.row.target.as_ref().filter(|_| took_ms >= LONG_STEP_MS) {
         txn.emit(Effect::LongStep { service: target.service.clone(), handler: target.handler.clone(), took_ms });
     }
-    let entry = JournalRow { took_ms, ..JournalRow::new(RawMessage { code: Code::RUN_DONE, payload }, txn.now()) };
+    let entry = JournalRow { took_ms, ..JournalRow::new(RawMessage::new(Code::RUN_DONE, &notification), txn.now()) };
     let index = notify::append_entry(txn, attempt.id, &mut attempt.row, &entry);
     if proposal.notify {
         txn.emit(Effect::Notify { invocation: attempt.id, attempt: attempt.row.attempt, index, entry });
