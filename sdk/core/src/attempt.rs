@@ -157,14 +157,14 @@ impl AttemptStart {
     }
 }
 
-/// The result of polling an attempt.
-pub enum Progress {
+/// The result of polling an attempt. `W` describes the notifications that it waits for.
+pub enum Progress<W = Awaiting> {
     /// Not finished.
     Pending {
         /// The messages to propose, in order. May be empty.
         messages: Vec<RawMessage>,
         /// Set if only these notifications can wake the attempt, so it may be suspended.
-        waiting: Option<Awaiting>,
+        waiting: Option<W>,
     },
     /// Finished.
     Done {
@@ -180,6 +180,16 @@ pub enum Progress {
         /// The decision of a step's retry policy. `None` defers to the handler's policy.
         next: Option<Next>,
     },
+}
+
+impl<W> Progress<W> {
+    fn map_waiting<V>(self, convert: impl FnOnce(W) -> Option<V>) -> Progress<V> {
+        match self {
+            Self::Pending { messages, waiting } => Progress::Pending { messages, waiting: waiting.and_then(convert) },
+            Self::Done { messages } => Progress::Done { messages },
+            Self::Failed { messages, failure, next } => Progress::Failed { messages, failure, next },
+        }
+    }
 }
 
 /// The error for an attempt that cannot start.
@@ -215,6 +225,12 @@ pub trait Execution {
     /// Advances the attempt. Call this after the start, after [`Execution::notify`] and [`Execution::committed`], and
     /// when the waker fires. A panic of user code propagates; after that, only [`Execution::salvage`] may be called.
     fn poll(&mut self, cx: &mut Context<'_>) -> Progress;
+
+    /// Like [`Execution::poll`], but leaves the list of awaited notifications to [`Execution::waiting`]. A join awaits
+    /// thousands, so that list would cost more than the rest of the poll.
+    fn advance(&mut self, cx: &mut Context<'_>) -> Progress<()> {
+        self.poll(cx).map_waiting(|_| Some(()))
+    }
 
     /// Returns the messages produced before a panic in [`Execution::poll`]. Propose them before the failure, or a
     /// finished step runs again.
@@ -282,10 +298,10 @@ pub trait Execution {
         None
     }
 
-    /// Like [`Execution::poll`], and also detects futures that a suspension would lose. Returns `None` if the code
+    /// Like [`Execution::advance`], and also detects futures that a suspension would lose. Returns `None` if the code
     /// does not run in this process.
     #[doc(hidden)]
-    fn poll_before_suspension(&mut self, _cx: &mut Context<'_>) -> Option<Progress> {
+    fn poll_before_suspension(&mut self, _cx: &mut Context<'_>) -> Option<Progress<()>> {
         None
     }
 
@@ -458,6 +474,10 @@ impl Attempt {
 
 impl Execution for Attempt {
     fn poll(&mut self, cx: &mut Context<'_>) -> Progress {
+        self.advance(cx).map_waiting(|()| self.waiting())
+    }
+
+    fn advance(&mut self, cx: &mut Context<'_>) -> Progress<()> {
         if self.replay.borrow().is_parked() {
             return Progress::Pending { messages: Vec::new(), waiting: None };
         }
@@ -522,7 +542,7 @@ impl Execution for Attempt {
                     replay.send_withdrawals();
                     replay.park_if_idle();
                     let messages = replay.flush();
-                    let waiting = replay.waiting();
+                    let waiting = replay.only_waits().then_some(());
                     replay.come_to_rest(waiting.is_some());
                     drop(replay);
                     self.future = Some(future);
@@ -532,7 +552,7 @@ impl Execution for Attempt {
         }
     }
 
-    fn poll_before_suspension(&mut self, cx: &mut Context<'_>) -> Option<Progress> {
+    fn poll_before_suspension(&mut self, cx: &mut Context<'_>) -> Option<Progress<()>> {
         Some(self.poll_for_foreign_futures(cx.waker()))
     }
 
@@ -617,7 +637,7 @@ impl Execution for Attempt {
 }
 
 /// Ends the journal with the final state, Output and End.
-fn finish(replay: &mut Replay, instance: &dyn Instance, result: HandlerResult) -> Progress {
+fn finish(replay: &mut Replay, instance: &dyn Instance, result: HandlerResult) -> Progress<()> {
     let result = bounded(format_args!("the result"), result);
     let commits_state = result.is_ok() || replay.prepare_error();
     let mut still_waiting = None;

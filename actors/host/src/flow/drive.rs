@@ -665,12 +665,12 @@ fn poll<P: Port>(
         if is_review_due {
             attempt.review_steps();
         }
-        without_replays(|| attempt.poll(cx))
+        without_replays(|| attempt.advance(cx))
     });
     if may_postpone && progress.is_ok() && attempt.has_waiting_steps() {
         review.arm(is_review_due, cx);
     }
-    let is_waiting = matches!(&progress, Ok(Progress::Pending { messages, waiting: Some(_) }) if messages.is_empty());
+    let is_waiting = matches!(&progress, Ok(Progress::Pending { messages, waiting: Some(()) }) if messages.is_empty());
     let frees_key = is_waiting && attempt.frees_key();
     let mut is_idle = is_waiting
         && !halt.has_begun()
@@ -681,7 +681,7 @@ fn poll<P: Port>(
     if is_idle && progress.is_ok() && attempt.may_poll_foreign_future() {
         match finding {
             None => {
-                progress = probe.begin(cx.waker(), |cx| catch(|| attempt.poll(cx)));
+                progress = probe.begin(cx.waker(), |cx| catch(|| attempt.advance(cx)));
                 is_idle = false;
             }
             Some(ForeignWait::Tokio) => {
@@ -706,8 +706,8 @@ fn poll<P: Port>(
         // A suspension would count the undelivered events as seen.
         _ if is_quiet && halt.has_begun() => Poll::Pending,
         Err(panic) => Poll::Ready(PollOutcome::Panicked { messages: attempt.salvage(), panic }),
-        Ok(Progress::Pending { messages, waiting: Some(awaiting) }) if messages.is_empty() => {
-            if is_idle {
+        Ok(Progress::Pending { messages, waiting: Some(()) }) if messages.is_empty() => {
+            if is_idle && let Some(awaiting) = attempt.waiting() {
                 Poll::Ready(PollOutcome::Idle(awaiting))
             } else {
                 Poll::Pending

@@ -4,6 +4,7 @@
 //! journaled values in the types of the current code.
 
 mod acquires;
+mod ascending;
 mod borrows;
 mod callees;
 mod cancellation;
@@ -92,7 +93,7 @@ use permits::StepPermits;
 pub(crate) use postponed::Contest;
 use postponed::{Postponements, Timer};
 use restart::Repetition;
-use results::{PendingResults, ResultEvent};
+use results::{PendingResults, Place, ResultEvent};
 pub use retries::RetryReport;
 use retries::RetrySchedule;
 pub(crate) use shared::entries_gone;
@@ -315,7 +316,7 @@ impl Replay {
     }
 
     /// Removes an event and loads its result. Fails the attempt if the result cannot be read.
-    fn take_event(&mut self, place: usize) -> Option<ResultEvent> {
+    fn take_event(&mut self, place: Place) -> Option<ResultEvent> {
         let event = self.results.remove(place)?;
         if !event.is_unloaded {
             return Some(event);
@@ -487,6 +488,7 @@ impl Replay {
         if kind != OpKind::Step {
             self.outgoing.close_window();
         }
+        self.results.recall(&on);
         self.ops.begin(on, kind, self.outgoing.staged_count())
     }
 
@@ -574,6 +576,7 @@ impl Replay {
         }
         self.check_abandoned(id);
         self.ops.abandon(id);
+        self.forget_lost_step(id);
         self.end_key_wait(id);
         self.permits.live.completed(id, false);
     }
@@ -586,6 +589,7 @@ impl Replay {
             // The result may change which steps the code polls.
             self.failures.expire_probe();
             self.permits.polls.expire_probe();
+            self.forget_lost_step(id);
             self.expire_key_probe();
             self.end_key_wait(id);
         }

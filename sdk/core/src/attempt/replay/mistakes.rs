@@ -141,7 +141,6 @@ impl Replay {
     /// Records that the code is blocked. Reports it if no operation is the cause.
     pub(in crate::attempt) fn come_to_rest(&mut self, may_suspend: bool) {
         self.mistakes.is_at_rest = true;
-        // The last condition scans the operations, and the others spare a correct flow that scan.
         if !may_suspend && !self.outgoing.has_flush_in_flight() && !self.runs_step() && !self.ops.is_blocked() {
             self.report(FlowMistake::ForeignWait);
         }
