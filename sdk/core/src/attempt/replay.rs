@@ -44,6 +44,7 @@ mod shared;
 mod state;
 mod step_code;
 mod steps;
+mod surroundings;
 mod unpolled;
 mod withdrawals;
 
@@ -103,6 +104,7 @@ use state::StateTracker;
 pub(crate) use step_code::StepExecution;
 use step_code::StepOccurrences;
 use steps::StepStarts;
+pub(crate) use surroundings::Surroundings;
 
 /// Checks that a body decodes as the type that an awakeable expects.
 pub(crate) type BodyCheck = fn(&[u8]) -> Result<(), String>;

@@ -32,9 +32,11 @@ impl Replay {
 impl Attempt {
     pub(in crate::attempt) fn poll_for_foreign_futures(&mut self, task: &Waker) -> Progress<()> {
         let counted = Arc::new(CountedWaker(task.clone()));
+        self.replay.borrow_mut().mistakes.is_counting_wakers = true;
         let progress = self.advance(&mut Context::from_waker(&Waker::from(Arc::clone(&counted))));
         let mut replay = self.replay.borrow_mut();
         replay.polled_by(task);
+        replay.mistakes.is_counting_wakers = false;
         replay.mistakes.may_poll_foreign_future = false;
         if matches!(&progress, Progress::Pending { messages, waiting: Some(()) } if messages.is_empty()) {
             // A combinator such as `FuturesUnordered` holds a clone for its operations, and drops it when one wakes.

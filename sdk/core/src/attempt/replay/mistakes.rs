@@ -74,6 +74,8 @@ pub(super) struct FlowMistakes {
     pub(super) is_at_rest: bool,
     /// The finding of the latest search before a suspension.
     pub(super) may_poll_foreign_future: bool,
+    /// Whether the current poll is such a search. A combinator's own wakers would hide the clones that it counts.
+    pub(super) is_counting_wakers: bool,
 }
 
 impl Replay {

@@ -74,6 +74,7 @@ pub(super) struct Operations {
     next_completion: u32,
     next_signal: u32,
     reveals: u64,
+    waker_losses: u64,
     /// The waker of the whole attempt.
     top: Option<Waker>,
     pub(super) shields: Shields,
@@ -158,6 +159,7 @@ impl Operations {
             next_completion: 1,
             next_signal: AwakeableId::FIRST_SIGNAL,
             reveals: 0,
+            waker_losses: 0,
             top: None,
             shields: Shields::default(),
         }
@@ -299,6 +301,8 @@ impl Operations {
         self.blocking += usize::from(!op.awaited);
         op.awaited = true;
         op.is_shielded = self.shields.depth > 0;
+        // Two branches may await the same id, and the operation keeps only one waker.
+        self.waker_losses += u64::from(op.waker.as_ref().is_some_and(|earlier| earlier.data() != waker.data()));
         // The attempt polls its whole future after each reveal; only inner executors need to be woken.
         op.waker = self.top.as_ref().is_none_or(|top| !top.will_wake(waker)).then(|| waker.clone());
         None
@@ -422,7 +426,7 @@ impl Operations {
 
     /// Returns whether the code waits for a result, and every step that it has created has one.
     pub(super) fn waits_without_steps(&self) -> bool {
-        self.pending.steps == 0 && self.is_blocked()
+        !self.has_open_steps() && self.is_blocked()
     }
 
     /// Returns whether the code awaits more than steps and their timeouts.
@@ -485,12 +489,22 @@ impl Operations {
     /// Wakes and drops the wakers of all operations, and returns whether there were any. The next poll registers them
     /// again.
     pub(super) fn wake_all(&mut self) -> bool {
+        self.waker_losses += 1;
         let mut has_any = false;
         for waker in self.ops.values_mut().filter_map(|op| op.waker.take()) {
             waker.wake();
             has_any = true;
         }
         has_any
+    }
+
+    /// Returns a number that grows whenever a pending operation may have lost the waker of a branch that awaits it.
+    pub(super) fn waker_losses(&self) -> u64 {
+        self.waker_losses
+    }
+
+    pub(super) fn has_open_steps(&self) -> bool {
+        self.pending.steps > 0
     }
 
     pub(super) fn has_pending_timeout(&self) -> bool {
