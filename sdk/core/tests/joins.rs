@@ -1,8 +1,9 @@
-//! Combinators with many branches.
+//! Combinators with many branches, and the steps that a join starts together.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::pin;
+use std::rc::Rc;
 use std::task::{Context, Waker};
 
 use abide::host::{Attempt, Execution as _};
@@ -10,12 +11,15 @@ use abide::prelude::*;
 use abide_model::protocol::{Code, NotificationId, NotificationResult, Value};
 use futures_util::FutureExt as _;
 
-use crate::machine::{Ended, World, json};
+use crate::machine::{Ended, TestClock, World, json};
 
 const BRANCHES: u32 = 500;
 
 thread_local! {
     static POLLS: Cell<u32> = const { Cell::new(0) };
+    /// The names of the steps that have run.
+    static RAN: RefCell<String> = RefCell::default();
+    static CLOCK: RefCell<Option<Rc<TestClock>>> = RefCell::default();
 }
 
 async fn counted<F: IntoFuture>(future: F) -> F::Output {
@@ -41,6 +45,33 @@ async fn signal_beside_foreign_future(cx: &Flow, has_foreign_future: bool) {
     });
     let _ = wait.await;
     drop(kept_waker);
+}
+
+/// A step that ends at once, after `ms` on the flow's clock, with a result of `bytes`.
+async fn sized_step(cx: &Flow, name: &str, bytes: usize, ms: u64) {
+    let action = || async {
+        RAN.with_borrow_mut(|ran| ran.push_str(name));
+        CLOCK.with_borrow(|clock| clock.as_ref().unwrap().0.update(|now| now + ms));
+        Ok("x".repeat(bytes))
+    };
+    cx.run(name, action).await.unwrap();
+}
+
+async fn step(cx: &Flow, name: &str) {
+    sized_step(cx, name, 0, 0).await;
+}
+
+async fn steps_in_shape(cx: &Flow, shape: &str) {
+    let [a, b, c] = ["a", "b", "c"].map(|name| step(cx, name));
+    match shape {
+        "nested joins" => _ = cx.join(cx.join(a, b), c).await,
+        "chain in a join" => _ = cx.join(a.then(|()| b), c).await,
+        "race in a join" => _ = cx.join(cx.race(a, b), c).await,
+        "join before its rival" => _ = cx.race(cx.join(a, b), c).await,
+        "join after its rival" => _ = cx.race(a, cx.join(b, c)).await,
+        "foreign race in a join" => _ = cx.join(futures_util::future::select(pin!(a), pin!(b)), c).await,
+        _ => unreachable!("{shape}"),
+    }
 }
 
 #[service]
@@ -72,6 +103,14 @@ impl Fan {
         let mut all = cx.join_all((0..BRANCHES).map(|_| cx.signal::<()>("go")));
         cx.race(&mut all, cx.signal::<()>("shield")).await;
         cx.shield(all).await.iter().all(Result::is_ok)
+    }
+
+    async fn steps(&self, cx: &mut Flow, (count, bytes, ms): (usize, usize, u64)) {
+        cx.join_all((0..count).map(|_| sized_step(cx, "s", bytes, ms))).await;
+    }
+
+    async fn shaped(&self, cx: &mut Flow, shape: String) {
+        steps_in_shape(cx, &shape).await;
     }
 
     async fn signals(&self, cx: &mut Flow, has_foreign_future: bool) {
@@ -164,5 +203,48 @@ fn search_before_a_suspension_finds_exactly_the_foreign_futures_of_a_wide_join()
             signal(&mut world, &mut attempt, "go");
         }
         assert_eq!(world.drive(&mut attempt, u32::MAX), Ended::Done);
+    }
+}
+
+fn world_of_steps(handler: &str, input: impl Serialize) -> World {
+    let world = World::new::<Fan>(handler, json(input));
+    RAN.take();
+    CLOCK.set(Some(Rc::clone(&world.clock)));
+    world
+}
+
+#[test]
+fn joined_steps_that_end_at_once_share_commits_and_replay() {
+    let mut world = world_of_steps("steps", (4_000, 0, 0));
+    // The acceptance is a round too.
+    assert_eq!((world.run(), world.rounds), (Ended::Done, 5));
+    assert_eq!(world.run(), Ended::Done);
+    assert_eq!(RAN.take().len(), 4_000);
+}
+
+#[test]
+fn large_or_slow_joined_steps_end_their_poll() {
+    for (bytes, ms, started) in [(400_000, 0, 3), (0, 4, 3), (0, 50, 1)] {
+        let mut world = world_of_steps("steps", (5, bytes, ms));
+        assert_eq!(world.run_crashing(0), Ended::Crashed);
+        assert_eq!(RAN.take().len(), started, "{bytes} bytes, {ms} ms");
+    }
+}
+
+#[test]
+fn joined_step_passes_only_results_that_cannot_change_its_path() {
+    for (shape, before_the_commit, later) in [
+        ("nested joins", "abc", ""),
+        ("chain in a join", "ac", "b"),
+        ("race in a join", "ac", ""),
+        ("join before its rival", "ab", ""),
+        ("join after its rival", "a", ""),
+        ("foreign race in a join", "ac", ""),
+    ] {
+        let mut world = world_of_steps("shaped", shape);
+        assert_eq!(world.run_crashing(0), Ended::Crashed, "{shape}");
+        assert_eq!(RAN.take(), before_the_commit, "{shape}");
+        assert_eq!(world.run(), Ended::Done, "{shape}");
+        assert_eq!(RAN.take(), format!("{before_the_commit}{later}"), "{shape}");
     }
 }

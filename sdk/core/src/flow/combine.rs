@@ -15,7 +15,7 @@ use super::Slept;
 use super::transact::Enclosure;
 use super::woken::WokenBranches;
 use crate::attempt::hash_order::check_operations;
-use crate::attempt::replay::{Contest, OpId, Replay};
+use crate::attempt::replay::{Contest, OpId, OuterOverlap, Replay};
 use crate::attempt::scope;
 use crate::error::{IntoTerminal, Terminal};
 
@@ -89,6 +89,31 @@ impl Drop for ContestScope {
     }
 }
 
+/// Lets the steps in the later branches of a join start beside the results of earlier ones, until it is dropped.
+struct JoinScope(Option<(Rc<RefCell<Replay>>, OuterOverlap)>);
+
+impl JoinScope {
+    fn enter() -> Self {
+        let replay = scope::current();
+        let outer = replay.as_ref().and_then(|replay| replay.borrow().enter_join());
+        Self(replay.zip(outer))
+    }
+
+    fn end_branch(&self) {
+        if let Some((replay, _)) = &self.0 {
+            replay.borrow_mut().end_branch();
+        }
+    }
+}
+
+impl Drop for JoinScope {
+    fn drop(&mut self) {
+        if let Some((replay, outer)) = &self.0 {
+            replay.borrow_mut().leave_join(*outer);
+        }
+    }
+}
+
 /// See [`crate::Flow::join`].
 #[must_use = "futures do nothing until they are awaited"]
 pub struct Join<A: Future, B: Future> {
@@ -108,8 +133,10 @@ impl<A: Future, B: Future> Future for Join<A, B> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         #[cfg(feature = "sqlx")]
         let _enclosure = Enclosure::Join.enter();
+        let join = JoinScope::enter();
         let this = &mut *self;
         let a = this.a.advance(cx);
+        join.end_branch();
         let b = this.b.advance(cx);
         if a.is_none() || b.is_none() {
             return Poll::Pending;
@@ -143,10 +170,12 @@ impl<F: Future> Future for JoinAll<F> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         #[cfg(feature = "sqlx")]
         let _enclosure = Enclosure::Join.enter();
+        let join = JoinScope::enter();
         let Self { branches, woken, ready } = &mut *self;
         woken.poll(branches.len(), cx, &mut |place, cx| {
             let branch = &mut branches[place];
             *ready += usize::from(branch.is_pending() && branch.advance(cx).is_some());
+            join.end_branch();
         });
         if *ready < branches.len() {
             return Poll::Pending;

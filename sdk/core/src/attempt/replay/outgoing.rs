@@ -224,6 +224,11 @@ impl Outgoing {
 
     /// Returns whether every issued command is durable.
     pub(super) fn is_durable(&self) -> bool {
-        self.staged.is_empty() && self.emitted.is_empty() && !self.has_withdrawal && !self.has_flush_in_flight()
+        self.is_durable_except(0)
+    }
+
+    /// Returns whether exactly `staged` commands are staged, and all others are durable.
+    pub(super) fn is_durable_except(&self, staged: usize) -> bool {
+        self.staged.len() == staged && self.emitted.is_empty() && !self.has_withdrawal && !self.has_flush_in_flight()
     }
 }

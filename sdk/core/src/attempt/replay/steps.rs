@@ -10,6 +10,7 @@ use abide_model::protocol::{
 use bytes::Bytes;
 
 use super::ascending::AscendingMap;
+use super::joined::EndedSteps;
 use super::results::LocalStep;
 use super::{OpId, OpKind, Place, Replay, ResultEvent, StartCondition};
 use crate::attempt::monitor::MonitoredStep;
@@ -24,6 +25,7 @@ pub(super) struct StepStarts {
     has_eager: bool,
     /// Whether steps may start in this poll.
     starting: bool,
+    pub(super) ended: EndedSteps,
     /// By completion id.
     running: AscendingMap<u32, RunningStep>,
 }
@@ -42,6 +44,7 @@ impl StepStarts {
 
     pub(super) fn end_starting(&mut self) {
         self.starting = false;
+        self.ended = EndedSteps::default();
     }
 
     /// Requests a poll in which steps may start.
@@ -188,7 +191,7 @@ impl Replay {
     /// Returns whether nothing can still change the path that leads to a step. Its side effects cannot be undone, so it
     /// starts only then.
     pub(super) fn is_quiet(&self) -> bool {
-        self.outgoing.is_durable() && self.is_caught_up()
+        self.outgoing.is_durable_except(self.steps.ended.overlapped_commands()) && self.is_caught_up()
     }
 
     /// Returns whether only a crash can still change that path, and the handler accepts this.
@@ -242,7 +245,9 @@ impl Replay {
         let mut run = run_message(completion, name);
         self.mark_run(&mut run, completion);
         self.stage(run);
-        self.stage(proposal(completion, took_ms, result.clone()));
+        let proposal = proposal(completion, took_ms, result.clone());
+        self.steps.ended.add(proposal.payload.len(), took_ms);
+        self.stage(proposal);
         if result.is_err() {
             self.outgoing.close_window();
         }
