@@ -263,6 +263,12 @@ pub trait Execution {
         false
     }
 
+    /// Returns whether a poll right after the latest one would do nothing, because the attempt waits for a commit.
+    #[doc(hidden)]
+    fn awaits_commit(&self) -> bool {
+        false
+    }
+
     /// Like [`Execution::open_steps`], but returns `None` while a timeout of the flow is pending.
     #[doc(hidden)]
     fn steps_without_timeout(&self) -> Option<OpenSteps> {
@@ -364,7 +370,8 @@ impl Attempt {
         let latest = start.latest.take();
         let applied = (start.shared && start.key.is_some()).then(|| start.fields.clone());
         let migrated = start.fields.contains_key(READERS).then(|| start.fields.clone());
-        let (mut replay, input) = Replay::new(start, service.descriptor().kind)?;
+        let (shared, input) = Replay::new(start, service.descriptor().kind)?;
+        let mut replay = shared.borrow_mut();
         replay.service = Some(Arc::clone(service));
         replay.configure_steps(service.descriptor(), handler);
         // The object of a shared flow may gain collections, and its journal may refer to some that are gone.
@@ -384,9 +391,9 @@ impl Attempt {
             replay.follow_collections(service, instance.as_ref(), fields, source);
         }
         replay.set_latest_state(latest);
-        let replay = Rc::new(RefCell::new(replay));
-        let future = instance.flow(handler, Flow::new(Rc::clone(&replay)), input);
-        Ok(Self { replay, future: Some(future) })
+        drop(replay);
+        let future = instance.flow(handler, Flow::new(Rc::clone(&shared)), input);
+        Ok(Self { replay: shared, future: Some(future) })
     }
 
     /// Makes the flow evaluate the `conditions` of its object's other waiters when it leaves the key.
@@ -587,6 +594,10 @@ impl Execution for Attempt {
 
     fn is_idle(&self) -> bool {
         self.replay.borrow().is_idle()
+    }
+
+    fn awaits_commit(&self) -> bool {
+        self.replay.borrow().awaits_commit()
     }
 
     fn steps_without_timeout(&self) -> Option<OpenSteps> {

@@ -49,6 +49,7 @@ mod surroundings;
 mod unpolled;
 mod withdrawals;
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::task::Waker;
 
@@ -122,7 +123,8 @@ pub(crate) struct FlowFacts {
     /// The token embedded in this invocation's awakeable ids.
     pub(crate) awakeable_token: Option<AwakeableToken>,
     random_seed: u64,
-    random: Random,
+    /// Created by the first draw.
+    random: Option<Box<Random>>,
     /// Whether the journal is a copy without its secret, so that `random` yields other numbers than the flow drew.
     is_seed_withheld: bool,
     has_drawn: bool,
@@ -189,8 +191,8 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// Also returns the handler's input.
-    pub(super) fn new(start: AttemptStart, kind: Kind) -> Result<(Self, Bytes), AttemptError> {
+    /// Also returns the handler's input. A replay has kilobytes, so it is built where it stays.
+    pub(super) fn new(start: AttemptStart, kind: Kind) -> Result<(Rc<RefCell<Self>>, Bytes), AttemptError> {
         let id = start.id;
         let malformed = |reason: String| AttemptError::Journal { id, reason };
         let mut rows = start.journal.iter().map(JournalRow::message).zip(0u32..);
@@ -208,7 +210,7 @@ impl Replay {
             headers: input.headers,
             awakeable_token: (&*input.awakeable_token).try_into().ok(),
             random_seed,
-            random: Random::new(random_seed),
+            random: None,
             is_seed_withheld: input.random_secret == Input::WITHHELD_SECRET,
             has_drawn: false,
             has_step_random: start.journal[0].has_step_random(),
@@ -218,7 +220,7 @@ impl Replay {
             may_free_key: start.level.has(level::KEY_WAITS),
             clock: start.clock,
         };
-        let mut replay = Self {
+        let shared = Rc::new(RefCell::new(Self {
             facts,
             journal: JournalCursor::default(),
             results: PendingResults::default(),
@@ -250,7 +252,9 @@ impl Replay {
             repetition,
             observation: Observation::current(),
             failure: None,
-        };
+        }));
+
+        let mut replay = shared.borrow_mut();
         for (message, index) in rows {
             if message.code.is_notification() {
                 replay.queue_result(ResultEvent::decode(index, &message).map_err(malformed)?);
@@ -271,7 +275,8 @@ impl Replay {
         if let Some(earlier) = start.retries {
             replay.restore_retries(*earlier);
         }
-        Ok((replay, input.value.map(|value| value.content).unwrap_or_default()))
+        drop(replay);
+        Ok((shared, input.value.map(|value| value.content).unwrap_or_default()))
     }
 
     fn queue_command(&mut self, command: RecordedCommand) -> Result<(), String> {
@@ -387,7 +392,11 @@ impl Replay {
 
     /// Compares staged commands with the remaining journal, and emits those past its end.
     pub(crate) fn settle(&mut self) {
-        for message in self.outgoing.take_staged() {
+        if self.outgoing.staged().is_empty() {
+            return self.review_mark();
+        }
+        let mut staged = self.outgoing.take_staged();
+        for message in staged.drain(..) {
             if self.has_failed() {
                 return;
             }
@@ -403,6 +412,7 @@ impl Replay {
                 self.fail(failure, None);
             }
         }
+        self.outgoing.return_buffer(staged);
         self.review_mark();
     }
 

@@ -29,6 +29,9 @@ use super::causes::FailureCauses;
 use super::eager::EagerWindow;
 use crate::descriptor::ServiceDescriptor;
 
+/// Most commands for which the buffer stays allocated between polls. A waiting flow does not keep that of a wide join.
+const KEPT_STAGED_MAX: usize = 16;
+
 #[derive(Default)]
 pub(super) struct Outgoing {
     /// Commands that the code has issued, and that are neither compared nor emitted yet.
@@ -76,6 +79,14 @@ impl Outgoing {
 
     pub(super) fn take_staged(&mut self) -> Vec<RawMessage> {
         std::mem::take(&mut self.staged)
+    }
+
+    /// Stages the next commands in `buffer`, which came from [`Outgoing::take_staged`] and is empty again.
+    pub(super) fn return_buffer(&mut self, buffer: Vec<RawMessage>) {
+        debug_assert!(buffer.is_empty());
+        if self.staged.is_empty() && buffer.capacity() <= KEPT_STAGED_MAX {
+            self.staged = buffer;
+        }
     }
 
     /// Drops the staged commands, apart from the values of `cx.now`, which a replay needs to compute the same result.

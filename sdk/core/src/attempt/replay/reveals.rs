@@ -104,6 +104,13 @@ impl Replay {
         if self.observation.awaits_only_call() { self.flush() } else { Vec::new() }
     }
 
+    /// See [`crate::attempt::Execution::awaits_commit`].
+    pub(in crate::attempt) fn awaits_commit(&self) -> bool {
+        // A withdrawal may wait for the poll after a flush, and a hold has cut its poll short.
+        let has_more_to_do = self.permits.live.has_withdrawals() || self.is_held();
+        self.outgoing.has_flush_in_flight() && !self.runs_step() && !has_more_to_do
+    }
+
     /// Returns whether [`Replay::waiting`] has a value. It lists the awaited results only if some may not count.
     pub(in crate::attempt) fn only_waits(&self) -> bool {
         if self.results.has_cancel() || self.permits.polls.has_steps() {
