@@ -12,6 +12,7 @@
 
 use abide_model::codec::{self, CodecError};
 use abide_model::command::Entry;
+use abide_model::level::COMPRESSED_LARGE_ENTRIES;
 use abide_model::limits::{COMMAND_BYTES_MAX, ENTRY_BYTES_SOFT_MAX};
 use bytes::Bytes;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
@@ -25,15 +26,11 @@ const LARGE_COMMAND_BYTES_MIN: usize = 1 << 10;
 /// Bytes of the largest entry: one command, those batched before it, and their framing. It bounds the memory that a
 /// damaged length can claim.
 const PLAIN_BYTES_MAX: usize = COMMAND_BYTES_MAX + 2 * ENTRY_BYTES_SOFT_MAX;
-/// The first feature level that compresses entries of every size.
-const ANY_SIZE_LEVEL_MIN: u8 = codec::LEVEL_17;
-/// The limit below that level. The previous release refuses to decompress more.
+/// That limit below the level [`COMPRESSED_LARGE_ENTRIES`].
 const EARLIER_PLAIN_BYTES_MAX: usize = 1 << 20;
 /// The field number of [`Entry::commands`].
 const COMMANDS_TAG: u32 = 2;
 const WHAT: &str = "a log entry";
-
-const _: () = assert!(ANY_SIZE_LEVEL_MIN > codec::FLOOR, "every node reads large entries: delete the earlier limit");
 
 struct CompressedEntry<'a> {
     plain_len: usize,
@@ -53,7 +50,7 @@ impl<'a> CompressedEntry<'a> {
 pub(crate) fn compress(plain: &[u8], lengths: &[usize]) -> Option<Vec<u8>> {
     let level = *plain.first()?;
     debug_assert!(level >= codec::FLOOR, "only new entries are compressed");
-    let bytes_max = if level >= ANY_SIZE_LEVEL_MIN { PLAIN_BYTES_MAX } else { EARLIER_PLAIN_BYTES_MAX };
+    let bytes_max = if level >= COMPRESSED_LARGE_ENTRIES { PLAIN_BYTES_MAX } else { EARLIER_PLAIN_BYTES_MAX };
     if !(LARGE_COMMAND_BYTES_MIN..=bytes_max).contains(&plain.len()) {
         return None;
     }
@@ -128,7 +125,7 @@ mod tests {
     #[test]
     fn largest_entry_is_compressed_and_decodes() {
         let lengths = [ENTRY_BYTES_SOFT_MAX, COMMAND_BYTES_MAX];
-        let plain = plain(ANY_SIZE_LEVEL_MIN, &lengths);
+        let plain = plain(COMPRESSED_LARGE_ENTRIES, &lengths);
         let data = Bytes::from(compress(&plain, &lengths).unwrap());
         assert_eq!(plain_len(&data), plain.len());
         assert_eq!(decode_entry(&data).unwrap().commands.len(), 2);
@@ -143,7 +140,7 @@ mod tests {
             let lengths = [input.len()];
             let invoke = Box::new(Invoke { input: input.into(), ..Invoke::default() });
             let entry = Entry { commands: vec![Command::new(Body::Invoke(invoke))], ..Entry::default() };
-            let plain = codec::encode_as(ANY_SIZE_LEVEL_MIN, &entry);
+            let plain = codec::encode_as(COMPRESSED_LARGE_ENTRIES, &entry);
             compress(&plain, &lengths).map_or(plain.len(), |data| data.len())
         };
         for copies in [1, 2] {
