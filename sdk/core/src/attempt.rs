@@ -622,6 +622,7 @@ impl Execution for Attempt {
 
     fn salvage(&mut self) -> Vec<RawMessage> {
         let mut replay = self.replay.borrow_mut();
+        replay.salvage_overlapped();
         replay.salvage_retries();
         replay.flush()
     }

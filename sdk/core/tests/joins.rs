@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Waker};
@@ -70,8 +71,13 @@ async fn steps_in_shape(cx: &Flow, shape: &str) {
         "join before its rival" => _ = cx.race(cx.join(a, b), c).await,
         "join after its rival" => _ = cx.race(a, cx.join(b, c)).await,
         "foreign race in a join" => _ = cx.join(futures_util::future::select(pin!(a), pin!(b)), c).await,
+        "panic in a join" => _ = cx.join(cx.join(a, b), cx.run("panic", panicking_action)).await,
         _ => unreachable!("{shape}"),
     }
+}
+
+fn panicking_action() -> std::future::Ready<Result<(), StepError>> {
+    panic!("on request")
 }
 
 #[service]
@@ -247,4 +253,15 @@ fn joined_step_passes_only_results_that_cannot_change_its_path() {
         assert_eq!(world.run(), Ended::Done, "{shape}");
         assert_eq!(RAN.take(), format!("{before_the_commit}{later}"), "{shape}");
     }
+}
+
+#[test]
+fn panic_of_a_joined_step_keeps_the_results_before_it() {
+    let mut world = world_of_steps("shaped", "panic in a join");
+    for _ in 0..2 {
+        let mut attempt = world.start();
+        assert!(catch_unwind(AssertUnwindSafe(|| world.drive(&mut attempt, u32::MAX))).is_err());
+        world.apply(attempt.salvage());
+    }
+    assert_eq!(RAN.take(), "ab");
 }

@@ -66,4 +66,13 @@ impl Replay {
     pub(crate) fn leave_join(&mut self, outer: OuterOverlap) {
         self.steps.ended.overlapped = outer.0;
     }
+
+    /// Emits the overlapped results of a poll that has panicked. Their steps would otherwise run again in every retry.
+    pub(in crate::attempt) fn salvage_overlapped(&mut self) {
+        if self.outgoing.keep_passed() {
+            // A future that the panic has dropped may have failed the attempt, and nothing settles after a failure.
+            self.failure = None;
+            self.settle();
+        }
+    }
 }

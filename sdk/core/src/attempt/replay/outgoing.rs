@@ -37,6 +37,8 @@ pub(super) struct Outgoing {
     /// Commands that the code has issued, and that are neither compared nor emitted yet.
     staged: Vec<RawMessage>,
     staged_count: u64,
+    /// The number of leading commands in `staged` that a started step has not waited for.
+    passed: usize,
     /// Messages for the next flush.
     emitted: Vec<RawMessage>,
     /// Late reads and open gates. They are needed only once the journal grows.
@@ -65,6 +67,7 @@ impl Outgoing {
 
     /// Stages changes of the state before everything else. They do not count as operations.
     pub(super) fn stage_first(&mut self, messages: Vec<RawMessage>) {
+        self.passed = 0;
         self.staged.splice(0..0, messages);
     }
 
@@ -78,7 +81,19 @@ impl Outgoing {
     }
 
     pub(super) fn take_staged(&mut self) -> Vec<RawMessage> {
+        self.passed = 0;
         std::mem::take(&mut self.staged)
+    }
+
+    /// Records that a step starts without waiting for the staged commands.
+    pub(super) fn pass_staged(&mut self) {
+        self.passed = self.staged.len();
+    }
+
+    /// Drops the staged commands that no step has passed. Returns whether any are left.
+    pub(super) fn keep_passed(&mut self) -> bool {
+        self.staged.truncate(self.passed);
+        !self.staged.is_empty()
     }
 
     /// Stages the next commands in `buffer`, which came from [`Outgoing::take_staged`] and is empty again.

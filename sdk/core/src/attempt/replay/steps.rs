@@ -134,6 +134,7 @@ impl Replay {
         if may && !self.outgoing.is_durable() {
             // The earlier results precede this step's failure in the log, so its count starts over.
             self.failures.progressed();
+            self.outgoing.pass_staged();
         }
         may
     }
