@@ -534,7 +534,7 @@ impl Execution for Attempt {
                 // poll.
                 Poll::Pending if replay.start_steps() || replay.probe_running_steps() => {}
                 Poll::Pending if replay.probe_limited_steps() || replay.review_for_new_rival() => {}
-                Poll::Pending if replay.probe_key_wait() => {}
+                Poll::Pending if replay.probe_key_wait() || replay.probe_stuck_replay() => {}
                 Poll::Pending => {
                     // The code is blocked until a notification, a commit or a running step wakes it.
                     let stuck = replay.stuck_in_replay().map(|failure| AttemptFailure { failure, next: None });

@@ -76,6 +76,22 @@ async fn steps_in_shape(cx: &Flow, shape: &str) {
     }
 }
 
+/// The second branch wakes the first, and then waits for a signal.
+async fn unlock_earlier_branch(cx: &Flow) {
+    let lock = futures_util::lock::Mutex::new(());
+    let held = lock.try_lock();
+    let waiter = async {
+        drop(lock.lock().await);
+        cx.service::<Fan>().echo(1).await
+    };
+    let holder = async {
+        cx.service::<Fan>().echo(0).await.unwrap();
+        drop(held);
+        cx.signal::<()>("go").await
+    };
+    _ = cx.join(waiter, holder).await;
+}
+
 fn panicking_action() -> std::future::Ready<Result<(), StepError>> {
     panic!("on request")
 }
@@ -117,6 +133,10 @@ impl Fan {
 
     async fn shaped(&self, cx: &mut Flow, shape: String) {
         steps_in_shape(cx, &shape).await;
+    }
+
+    async fn unlock(&self, cx: &mut Flow) {
+        unlock_earlier_branch(cx).await;
     }
 
     async fn signals(&self, cx: &mut Flow, has_foreign_future: bool) {
@@ -210,6 +230,20 @@ fn search_before_a_suspension_finds_exactly_the_foreign_futures_of_a_wide_join()
         }
         assert_eq!(world.drive(&mut attempt, u32::MAX), Ended::Done);
     }
+}
+
+#[test]
+fn branch_that_a_later_one_wakes_continues_in_a_replay() {
+    let (mut world, mut attempt) = start("unlock", ());
+    answer(&mut world, &mut attempt, 0);
+    // The second poll stands for the wake of the task.
+    for _ in 0..2 {
+        world.drive(&mut attempt, u32::MAX);
+    }
+    assert_eq!(world.calls.len(), 2);
+
+    let replayed = world.run();
+    assert!(matches!(replayed, Ended::Waiting(_)), "{replayed:?}");
 }
 
 fn world_of_steps(handler: &str, input: impl Serialize) -> World {

@@ -187,6 +187,8 @@ pub(crate) struct Replay {
     repetition: Repetition,
     observation: Observation,
     /// Ends the attempt after the current poll. User code cannot be interrupted, so it runs on until it awaits.
+    /// The next journal index and the number of operations at the latest [`Replay::probe_stuck_replay`].
+    probed_at: Option<(u32, u64)>,
     failure: Option<AttemptFailure>,
 }
 
@@ -251,6 +253,7 @@ impl Replay {
             gates: Gates::new(input.random_secret != 0),
             repetition,
             observation: Observation::current(),
+            probed_at: None,
             failure: None,
         }));
 
@@ -480,6 +483,17 @@ impl Replay {
     /// Returns a jitter that depends only on the invocation and `failures`.
     pub(crate) fn jitter(&self, failures: u32) -> f64 {
         Random::new(self.facts.id.seed() ^ u64::from(failures)).fraction()
+    }
+
+    /// Returns whether to poll once more before [`Replay::stuck_in_replay`] judges the code.
+    ///
+    /// A branch may have woken an earlier one, for example by releasing a lock. Only the next poll continues that branch.
+    pub(super) fn probe_stuck_replay(&mut self) -> bool {
+        if !self.is_replaying() || !self.ops.is_blocked() {
+            return false;
+        }
+        let position = (self.journal.next_index(), self.ops.begun());
+        self.probed_at.replace(position) != Some(position)
     }
 
     /// Returns a mismatch if the code waits at a point where the journal continues.
