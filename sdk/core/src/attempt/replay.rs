@@ -186,9 +186,9 @@ pub(crate) struct Replay {
     gates: Gates,
     repetition: Repetition,
     observation: Observation,
-    /// Ends the attempt after the current poll. User code cannot be interrupted, so it runs on until it awaits.
     /// The next journal index and the number of operations at the latest [`Replay::probe_stuck_replay`].
     probed_at: Option<(u32, u64)>,
+    /// Ends the attempt after the current poll. User code cannot be interrupted, so it runs on until it awaits.
     failure: Option<AttemptFailure>,
 }
 
