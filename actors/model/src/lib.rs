@@ -76,4 +76,3 @@ pub mod wording;
 mod base62;
 mod cluster;
 mod raw;
-mod wire;

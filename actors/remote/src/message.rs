@@ -21,9 +21,8 @@ pub(crate) struct StartMessage {
     /// The invocation id, plus the token for its awakeable ids.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) id: Bytes,
-    /// The id as text. It shares its bytes with a header of the request.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(crate) debug_id: Bytes,
+    #[prost(string, tag = "2")]
+    pub(crate) debug_id: String,
     /// The number of journal entries that follow.
     #[prost(uint32, tag = "3")]
     pub(crate) known_entries: u32,

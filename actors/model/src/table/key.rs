@@ -32,30 +32,19 @@ impl KeyWriter {
     /// A text: `00` becomes `00 FF`, and `00 00` ends it, so that a prefix sorts before its extensions.
     #[inline]
     pub fn text(&mut self, value: &str) {
-        self.stored_text(value.as_bytes());
-    }
-
-    /// As [`KeyWriter::text`], for the bytes of a stored text, which need no second validation.
-    #[inline]
-    pub(crate) fn stored_text(&mut self, value: &[u8]) {
-        self.escaped(value);
+        self.text_start(value);
         self.0.extend(&[0, 0]);
     }
 
     /// The common start of all texts with this prefix. It must be the last part.
     #[inline]
     pub fn text_start(&mut self, value: &str) {
-        self.escaped(value.as_bytes());
-    }
-
-    #[inline]
-    fn escaped(&mut self, value: &[u8]) {
-        if value.contains(&0) {
-            for byte in value {
-                self.0.extend(if *byte == 0 { &[0, 0xFF] } else { std::slice::from_ref(byte) });
+        if value.as_bytes().contains(&0) {
+            for byte in value.bytes() {
+                self.0.extend(if byte == 0 { &[0, 0xFF] } else { std::slice::from_ref(&byte) });
             }
         } else {
-            self.0.extend(value);
+            self.0.extend(value.as_bytes());
         }
     }
 
@@ -75,7 +64,6 @@ impl KeyWriter {
         self.rest(value);
     }
 
-    #[inline]
     #[must_use]
     pub fn finish(self) -> RowKey {
         self.0

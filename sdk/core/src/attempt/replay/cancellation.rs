@@ -27,7 +27,7 @@ use abide_model::table::Awaiting;
 
 use super::callees::{CalleeProgress, CancelledCallees, WithheldCall};
 use super::lost_steps::LostSteps;
-use super::{OpId, Place, Replay};
+use super::{OpId, Replay};
 use crate::error::Terminal;
 
 /// Name of the metadata in which a cancellation names a step or a call that it has cut off.
@@ -99,7 +99,7 @@ impl Replay {
 
     /// Reveals the cancellation at `place`, or one result that it waits for. Returns whether to poll the code again.
     #[cold]
-    pub(super) fn advance_cancellation(&mut self, place: Place) -> bool {
+    pub(super) fn advance_cancellation(&mut self, place: usize) -> bool {
         if self.stop_steps() {
             return true;
         }
@@ -197,7 +197,9 @@ impl Replay {
         if let Some(&NotificationId::Completion(completion)) = self.ops.notification_of(op) {
             self.steps.remove_running(completion);
         }
-        self.forget_lost_step(op);
+        if let Some(lost) = &mut self.cancellations.lost {
+            lost.forget(op);
+        }
         self.cancellations.failed.remove(&op);
         self.report_cut_off(&format!("step `{name}`"));
     }
@@ -216,7 +218,7 @@ impl Replay {
     }
 
     /// Reveals the cancellation at `place`.
-    fn interrupt(&mut self, place: Place) {
+    fn interrupt(&mut self, place: usize) {
         let interrupted = self.interrupted();
         self.report_failed_steps(&interrupted);
 
@@ -246,7 +248,10 @@ impl Replay {
     }
 
     pub(super) fn cancellation_index(&self) -> Option<u32> {
-        self.results.cancel_indices().next()
+        if !self.results.has_cancel() {
+            return None;
+        }
+        self.results.events().find(|event| event.is_cancel()).map(|event| event.index)
     }
 
     /// Returns whether an earlier attempt has received the waiting cancellation in place of a step's result.
@@ -256,7 +261,7 @@ impl Replay {
 
     /// Drops the cancellations that have arrived while the first one waited. They would interrupt the flow's undo.
     fn drop_repeated_cancellations(&mut self) {
-        let repeated: Vec<u32> = self.results.cancel_indices().collect();
+        let repeated: Vec<u32> = self.results.events().filter(|it| it.is_cancel()).map(|it| it.index).collect();
         for index in repeated {
             if self.record_decision(&format!("$abide.repeated cancellation {index}"))
                 && let Some(place) = self.results.find(|event| event.index == index)
@@ -283,7 +288,7 @@ impl Replay {
     /// `None` while it waits for steps, because a suspension would lose their deadline.
     #[cold]
     pub(super) fn awaiting_in_cancellation(&self, mut awaiting: Awaiting) -> Option<Awaiting> {
-        let has_arrived = |completion| self.results.find_on(&NotificationId::Completion(completion));
+        let has_arrived = |completion| self.results.find(|event| event.on == NotificationId::Completion(completion));
         awaiting.completions.retain(|completion| has_arrived(*completion).is_none());
         self.cancellations.step_deadline.is_none().then_some(awaiting)
     }
