@@ -1,7 +1,7 @@
 //! State shared by all tasks of one shard.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -192,7 +192,8 @@ pub(crate) struct Env<P> {
 #[derive(Default)]
 struct RegistryCache {
     revision: Option<u64>,
-    services: BTreeMap<String, Rc<BoundService>>,
+    /// Each turn and flow looks its service up, so the hasher is a quick one. Only the registry supplies keys.
+    services: HashMap<String, Rc<BoundService>, foldhash::fast::RandomState>,
     /// Code of earlier versions, by service and version.
     kept: BTreeMap<(String, String), Rc<BoundService>>,
 }

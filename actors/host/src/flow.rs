@@ -178,7 +178,7 @@ impl<P: Port> Flows<P> {
         let _entered = marker::enter(start.site(), CodePhase::Flow);
         self.env.metrics.flow_attempts.increment(1);
         RequestStage::AttemptStarted { attempt: Some(start.attempt) }.log(id, Some(&start.work.target));
-        let task = AttemptTask::new(Rc::clone(&self.env), &start);
+        let mut task = AttemptTask::new(Rc::clone(&self.env), &start);
         if task.awaits_life() {
             return task.request_life();
         }
@@ -188,7 +188,7 @@ impl<P: Port> Flows<P> {
             return;
         }
         let seen = Cell::new(start.journal_len());
-        let target = Rc::new(start.work.target.clone());
+        let target = Rc::clone(&task.target);
         let scope = LogScope::new(id, &start.work.headers);
         let begun = match scope.run(|| authorize::recheck_flow(&self.env, &start)) {
             Ok(None) => scope.run(|| begin(&self.env, start)),
@@ -222,12 +222,14 @@ impl<P: Port> Flows<P> {
         self.count();
         let running = Rc::clone(&self.running);
         let env = Rc::clone(&self.env);
-        actix::spawn(async move {
+        // Tokio moves a future a dozen times between its spawn and its end, and this one has kilobytes.
+        actix::spawn(Box::pin(async move {
             scope.around(pin!(task.run(&slot))).await;
+            drop(task);
             slot.end();
             forget(&running, id, &slot);
             set_active(&env, &running);
-        });
+        }));
     }
 
     pub(crate) fn notify(&self, id: InvocationId, attempt: u32, index: u32, entry: JournalRow) {

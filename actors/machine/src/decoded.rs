@@ -48,7 +48,7 @@ impl DecodedFlows {
     }
 
     #[inline]
-    pub(crate) fn keep(&mut self, flow: DecodedFlow) {
+    pub(crate) fn keep(&mut self, flow: Box<DecodedFlow>) {
         let bytes = flow.stored.len() + flow.input.as_ref().map_or(0, |input| input.payload.len());
         if bytes > FLOW_BYTES_MAX {
             return;
@@ -57,7 +57,7 @@ impl DecodedFlows {
             self.slots.resize(FLOWS_MAX, None);
         }
         let slot = slot_of(flow.id);
-        self.slots[slot] = Some(Box::new(flow));
+        self.slots[slot] = Some(flow);
     }
 
     pub(crate) fn expire(&mut self, now: Millis) {

@@ -36,6 +36,7 @@ mod progress;
 mod rule;
 pub mod size;
 mod txn;
+mod unused_ids;
 
 #[cfg(test)]
 mod testing;
@@ -59,6 +60,7 @@ pub use rule::erasure::{ErasureIndex, SavedSender};
 use rule::feed::FeedCatalog;
 use rule::index::IndexCatalog;
 use txn::Txn;
+use unused_ids::UnusedIds;
 
 /// The result of applying a command. Apply the writes first, then the effects, each in order.
 #[derive(Debug, Default)]
@@ -89,6 +91,7 @@ pub struct Machine {
     outbox_floors: OutboxFloors,
     progress: FlowProgress,
     decoded: DecodedFlows,
+    unused_ids: UnusedIds,
     erasures: ErasureIndex,
     indexes: IndexCatalog,
     feeds: FeedCatalog,
@@ -116,6 +119,7 @@ impl Machine {
             outbox_floors: OutboxFloors::new(),
             progress: FlowProgress::default(),
             decoded: DecodedFlows::default(),
+            unused_ids: UnusedIds::default(),
             erasures: ErasureIndex::default(),
             indexes: IndexCatalog::default(),
             feeds: FeedCatalog::default(),

@@ -25,6 +25,7 @@ use crate::rule::erasure::ErasureIndex;
 use crate::rule::feed::FeedCatalog;
 use crate::rule::index::IndexCatalog;
 use crate::rule::key_wait::Review;
+use crate::unused_ids::UnusedIds;
 use crate::{Machine, Transition};
 use writes::PendingWrites;
 
@@ -49,6 +50,7 @@ pub(crate) struct Txn<'v> {
     pub(crate) outbox_floors: &'v mut OutboxFloors,
     progress: &'v mut FlowProgress,
     decoded: &'v mut DecodedFlows,
+    unused_ids: &'v mut UnusedIds,
     /// Whether this command wrote an invocation's row other than with [`Txn::continue_flow`].
     pub(crate) may_relist: bool,
     pub(crate) erasures: &'v mut ErasureIndex,
@@ -97,6 +99,7 @@ impl<'v> Txn<'v> {
             outbox_floors: &mut machine.outbox_floors,
             progress: &mut machine.progress,
             decoded: &mut machine.decoded,
+            unused_ids: &mut machine.unused_ids,
             may_relist: false,
             erasures: &mut machine.erasures,
             indexes: &mut machine.indexes,
@@ -201,7 +204,7 @@ impl<'v> Txn<'v> {
     }
 
     /// Returns an encoded row, with this command's writes.
-    fn get_raw(&self, key: &RowKey) -> Result<Option<Bytes>, ReadError> {
+    pub(crate) fn get_raw(&self, key: &RowKey) -> Result<Option<Bytes>, ReadError> {
         match self.writes.get(key) {
             Some(WriteOp::Put(value) | WriteOp::Insert(value)) => Ok(Some(value.clone())),
             Some(WriteOp::Delete) => Ok(None),
@@ -238,6 +241,18 @@ impl<'v> Txn<'v> {
             Some(op) => Ok(!matches!(op, WriteOp::Delete)),
             None => Ok(self.view.get_raw(key)?.is_some()),
         }
+    }
+
+    /// Returns `true` only if `id` has no row in [`Invocations`] or [`Completions`]. See [`crate::unused_ids`].
+    pub(crate) fn is_surely_unused(&mut self, id: InvocationId) -> Result<bool, ReadError> {
+        if !self.unused_ids.contains(self.view, id, self.now)? {
+            return Ok(false);
+        }
+        let keys = [Invocations::encode_key(&id), Completions::encode_key(&id)];
+        for key in &keys {
+            debug_assert!(self.view.get_raw(key)?.is_none(), "I4: the stored id {id} counts as unused");
+        }
+        Ok(keys.iter().all(|key| self.writes.get(key).is_none()))
     }
 
     /// Returns a row as it was before this command.
@@ -309,6 +324,11 @@ impl<'v> Txn<'v> {
         self.writes.add(Completions::encode_key(&id), WriteOp::Insert(result::pointer(expires_at)));
     }
 
+    /// Returns `false` only if this command has no write to `T`.
+    pub(crate) fn may_have_written<T: Table>(&self) -> bool {
+        self.writes.may_touch(T::TAG)
+    }
+
     /// Returns this command's writes to `T`. Unlike [`Txn::changed`], it reads nothing.
     pub(crate) fn written<T: Table>(&self) -> impl Iterator<Item = (&RowKey, &WriteOp)> {
         self.writes.may_touch(T::TAG).then(|| self.writes.of_table(T::TAG)).into_iter().flatten()
@@ -355,6 +375,12 @@ impl<'v> Txn<'v> {
         if let Some(inserted) = self.writes.add(key, WriteOp::Delete).filter(|_| T::TAG == Journals::TAG) {
             self.transition.unstored.push(inserted);
         }
+    }
+
+    /// Deletes the first `len` entries of a journal.
+    pub(crate) fn delete_journal(&mut self, id: InvocationId, len: u32) {
+        let keys = (0..len).map(|index| Journals::encode_key(&(id, index)));
+        self.writes.delete_ascending(keys, &mut self.transition.unstored);
     }
 
     /// Filters and maps all rows of `T` as they were before this command. Keeps only the results, because there may be
@@ -451,5 +477,6 @@ impl<'v> Txn<'v> {
         // Messages to this partition have no outbox row, so one that is left here would be lost.
         assert!(self.local.is_empty(), "I16: a command ended with undelivered local messages");
         self.transition.writes = self.writes.into_vec();
+        self.unused_ids.note_writes(&self.transition.writes, self.now);
     }
 }

@@ -3,6 +3,8 @@
 //! A collection has three parts. A field of the object holds its id, the object's row holds its [`CollectionHead`], and
 //! each entry is a row of [`Entries`]. The id never changes, so a collection survives the renaming of its field.
 
+pub mod gaps;
+
 use std::fmt;
 use std::ops::ControlFlow;
 use std::sync::Arc;

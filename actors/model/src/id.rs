@@ -328,6 +328,14 @@ impl InvocationId {
         Self { partition_key, unique }
     }
 
+    /// Returns the time of [`InvocationId::fresh`]. In any other id, these bits are part of a hash.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn drawn_at(self) -> Millis {
+        Millis((self.unique >> 80) as u64)
+    }
+
     /// Derives the id from an idempotency key, so duplicates are detected without a lookup table (service protocol
     /// §0.3).
     #[must_use]

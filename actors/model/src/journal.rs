@@ -9,12 +9,18 @@
 use bytes::Bytes;
 use prost::Message;
 
+use crate::codec;
 use crate::id::InvocationId;
-use crate::table::{JournalRow, Journals};
+use crate::table::{JournalRow, Journals, Table as _};
 use crate::view::{RawView, ReadError, View};
+use crate::wire::WireFields;
 
 /// Upper bound of the bytes that a packed entry takes beside its payload.
 const PACKED_ENTRY_OVERHEAD_BYTES: u64 = 32;
+/// The protobuf key of [`PackedJournal::entries`]: field 1, with a length.
+const ENTRY_KEY: u8 = 1 << 3 | 2;
+/// The tag of [`JournalRow::payload`].
+const PAYLOAD_TAG: u32 = 2;
 
 #[derive(Clone, PartialEq, Message)]
 struct PackedJournal {
@@ -31,6 +37,30 @@ pub fn packed_bytes(entry_count: u32, payload_bytes: u64) -> u64 {
 #[must_use]
 pub fn pack(entries: Vec<JournalRow>) -> Bytes {
     PackedJournal { entries }.encode_to_vec().into()
+}
+
+/// A row of [`Journals`] that stays encoded.
+#[derive(Clone, Copy, Debug)]
+pub struct EncodedEntry<'a> {
+    fields: &'a [u8],
+    pub payload: &'a [u8],
+}
+
+impl<'a> EncodedEntry<'a> {
+    /// # Errors
+    /// [`ReadError`] for an unknown version or malformed bytes.
+    pub fn parse(stored: &'a [u8]) -> Result<Self, ReadError> {
+        let fields = codec::content(Journals::NAME, stored)?;
+        let payload = WireFields(fields).find(PAYLOAD_TAG)?.unwrap_or_default();
+        Ok(Self { fields, payload })
+    }
+
+    /// Appends the bytes that [`pack`] produces for this entry.
+    pub fn pack_into(self, packed: &mut Vec<u8>) {
+        packed.push(ENTRY_KEY);
+        prost::encoding::encode_varint(self.fields.len() as u64, packed);
+        packed.extend_from_slice(self.fields);
+    }
 }
 
 /// Returns the inverse of [`pack`]. Empty bytes have no entries.
@@ -101,5 +131,21 @@ mod tests {
         assert_eq!(packed[..], [10, 9, 8, 5, 18, 1, b'a', 24, 6, 32, 7, 10, 0]);
         assert_eq!(unpack(&packed).unwrap(), entries);
         assert!(unpack(&packed.slice(..5)).is_err());
+    }
+
+    #[test]
+    fn encoded_entries_pack_like_decoded_ones() {
+        let entry = |bytes| JournalRow { code: 5, payload: vec![7; bytes].into(), appended_at: 6, took_ms: 0 };
+        let entries = vec![entry(0), entry(1), JournalRow::default(), entry(200), entry(20_000)];
+
+        let mut packed = Vec::new();
+        for entry in &entries {
+            let stored = Journals::encode_value(entry);
+            let encoded = EncodedEntry::parse(&stored).unwrap();
+            assert_eq!(encoded.payload, entry.payload);
+            encoded.pack_into(&mut packed);
+        }
+
+        assert_eq!(packed, pack(entries));
     }
 }

@@ -76,3 +76,5 @@ pub const KEY_WAITS: u8 = LEVEL_17;
 pub const PRESENCE: u8 = LEVEL_17;
 /// A step's retry records [when the step last asked for one](crate::retries::StepRetry::polls).
 pub const REQUESTED_WAITS: u8 = LEVEL_17;
+/// The leader compresses log entries of every size. The previous release refuses to decompress more than 1 MiB.
+pub const COMPRESSED_LARGE_ENTRIES: u8 = LEVEL_17;

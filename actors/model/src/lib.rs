@@ -76,3 +76,4 @@ pub mod wording;
 mod base62;
 mod cluster;
 mod raw;
+mod wire;

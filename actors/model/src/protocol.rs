@@ -395,6 +395,16 @@ impl Input {
     /// learns from the secret's presence that the flow sorts its hash tables.
     pub const WITHHELD_SECRET: u64 = u64::MAX;
 
+    /// Encodes this input with `headers` before its own, so that the caller need not clone them.
+    #[must_use]
+    pub fn encode_with_headers(&self, headers: &[Header]) -> Bytes {
+        let header_bytes = prost::encoding::message::encoded_len_repeated(credentials::HEADERS_TAG, headers);
+        let mut bytes = Vec::with_capacity(header_bytes + self.encoded_len());
+        prost::encoding::message::encode_repeated(credentials::HEADERS_TAG, headers, &mut bytes);
+        self.encode_raw(&mut bytes);
+        bytes.into()
+    }
+
     /// Returns an encoded `Input` with [`Input::WITHHELD_SECRET`] in place of its secret, or `None` if it has none.
     ///
     /// It overwrites the bytes, because a restart appends fields that decoding and encoding would drop.
@@ -725,6 +735,14 @@ mod tests {
             waiting_named_signals: vec!["sn".into()],
         };
         assert_eq!(suspension.encode_to_vec(), [0x0a, 1, 1, 0x12, 2, 1, 17, 0x1a, 2, b's', b'n']);
+    }
+
+    #[test]
+    fn input_with_borrowed_headers_has_the_bytes_of_prost() {
+        let headers = vec![Header { key: "a".into(), value: "b".repeat(200) }, Header::default()];
+        let input = Input { value: Some(Value { content: "1".into() }), random_secret: 7, ..Input::default() };
+        let encoded = input.encode_with_headers(&headers);
+        assert_eq!(encoded, Input { headers, ..input }.encode_to_vec());
     }
 
     #[test]

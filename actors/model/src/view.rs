@@ -3,10 +3,13 @@
 //! A store implements [`RawView`], and [`View`] adds typed access for the rules. Views are read-only: `apply` returns
 //! [`Write`] values, which its caller stores.
 
+mod first_slots;
+
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+pub use self::first_slots::{FirstSlot, SlotTable, first_slots};
 pub use crate::raw::{RawView, ReadError, RowKey, Write, WriteOp};
 use crate::table::{Completions, Table, result};
 

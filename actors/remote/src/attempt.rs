@@ -1,6 +1,6 @@
 //! One attempt, as the host polls it.
 //!
-//! Its memory is bounded by 4 MiB of uncommitted messages, 1 MiB of queued ones and an HTTP/2 window of 2 MiB. A larger
+//! Its memory is bounded by 4 MiB of uncommitted messages, a batch of 1 MiB and an HTTP/2 window of 2 MiB. A larger
 //! message is always read whole.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,17 +19,17 @@ use abide_model::table::{Awaiting, JournalRow};
 use abide_sdk::host::monitor::{MonitoredStep, StepMonitor};
 use abide_sdk::host::{Execution, Progress, RemoteFailure};
 
-use crate::buffered::BufferedMessages;
+use crate::buffered::{BufferedMessages, counted_bytes};
+use crate::completions::OpenCompletions;
 use crate::endpoint::LaunchedAttempt;
 use crate::frame::{self, ProtocolFrame};
 use crate::gate::{self, PermitGate};
-use crate::inbox::{ExchangeEvent, InboxReceiver};
 use crate::message::{
-    AWAITING_ON, Ack, AwaitingOn, COMMAND_ACK, ErrorMessage, FutureTree, RUN_ACK, SuspensionOnFuture, for_protocol,
-    with_target_id,
+    AWAITING_ON, Ack, COMMAND_ACK, ErrorMessage, RUN_ACK, SuspensionOnFuture, for_protocol, with_target_id,
 };
 use crate::outbox::RequestQueue;
 use crate::pin::ProtocolPin;
+use crate::running::MessageSource;
 
 /// The first protocol version in which deployments report awaited results as a tree and keep their step results.
 pub(crate) const FUTURES: u32 = 7;
@@ -41,14 +41,16 @@ const UNCOMMITTED_BYTES_SOFT_MAX: usize = 4 << 20;
 const STACK_BYTES_MAX: usize = 8 << 10;
 
 /// An attempt that runs in a deployment. Dropping it ends the request.
-pub(crate) struct RemoteAttempt {
-    outbox: RequestQueue,
-    events: InboxReceiver,
+pub(crate) struct RemoteAttempt<S> {
+    pub(crate) outbox: RequestQueue,
+    source: S,
     open: OpenCompletions,
     acks: PendingAcks,
     buffered: BufferedMessages,
-    /// The size of each uncommitted batch in bytes, oldest first.
-    uncommitted: VecDeque<usize>,
+    /// Oldest first.
+    uncommitted: VecDeque<UncommittedBatch>,
+    /// The sum of their bytes.
+    uncommitted_bytes: usize,
     protocol: u32,
     /// Goes into the first command after the input.
     pub(crate) pin: Option<ProtocolPin>,
@@ -66,6 +68,13 @@ pub(crate) struct RemoteAttempt {
     is_draining: bool,
     /// The journal index and success of each completion, by id. Used by protocol version 7.
     completions: BTreeMap<u32, (u32, bool)>,
+}
+
+struct UncommittedBatch {
+    /// See [`counted_bytes`].
+    bytes: usize,
+    /// The command indexes to acknowledge after the commit.
+    acks: Vec<u32>,
 }
 
 struct RemoteStep {
@@ -103,54 +112,14 @@ struct PendingAcks {
     commands: u32,
     /// The command indexes to acknowledge in the next batch.
     requested: Vec<u32>,
-    /// The command indexes to acknowledge, per uncommitted batch.
-    proposed: VecDeque<Vec<u32>>,
     /// Completion ids of steps whose results the deployment kept. These results are not sent back.
     steps: BTreeSet<u32>,
 }
 
-/// Completions that the deployment requested and has not received, each with the code of its command.
-#[derive(Debug, Default)]
-struct OpenCompletions {
-    of: BTreeMap<u32, Code>,
-    /// The results that the deployment last reported it awaits.
-    reported: Option<Awaiting>,
-}
-
-impl OpenCompletions {
-    fn note(&mut self, entry: &RawMessage) {
-        if entry.code.is_notification() {
-            if let Ok(Notification { id: Some(NotificationId::Completion(id)), .. }) = entry.decode() {
-                self.of.remove(&id);
-            }
-        } else if entry.code.is_command()
-            // All commands with a result store its completion id in the same field.
-            && let Ok(PlainCommand { result_completion_id: id @ 1.., .. }) = entry.decode()
-        {
-            self.of.insert(id, entry.code);
-            self.reported = None;
-        }
-    }
-
-    /// Returns the results that the deployment awaits. Without a current report they are inferred. Before protocol
-    /// version 7, a deployment does not report whether it is doing other work meanwhile.
-    fn waiting(&self) -> Option<Awaiting> {
-        if let Some(reported) = &self.reported {
-            let completions: Vec<_> =
-                reported.completions.iter().copied().filter(|id| self.of.contains_key(id)).collect();
-            if !completions.is_empty() || reported.completions.is_empty() {
-                return Some(Awaiting { completions, ..reported.clone() });
-            }
-        }
-        let works = self.of.is_empty() || self.of.values().any(|code| *code == Code::RUN);
-        (!works).then(|| Awaiting { completions: self.of.keys().copied().collect(), ..Awaiting::default() })
-    }
-}
-
-impl RemoteAttempt {
+impl<S: MessageSource> RemoteAttempt<S> {
     pub(crate) fn new(
         outbox: RequestQueue,
-        events: InboxReceiver,
+        source: S,
         protocol: u32,
         rights: HandlerRights,
         hold_time: Duration,
@@ -158,11 +127,12 @@ impl RemoteAttempt {
     ) -> Self {
         let mut attempt = Self {
             outbox,
-            events,
+            source,
             open: OpenCompletions::default(),
             acks: PendingAcks::default(),
             buffered: BufferedMessages::new(hold_time),
             uncommitted: VecDeque::new(),
+            uncommitted_bytes: 0,
             protocol,
             pin: None,
             gate: None,
@@ -183,28 +153,42 @@ impl RemoteAttempt {
 
     /// Records that the outbox has entry `index` of the journal with which the attempt starts.
     pub(crate) fn replayed(&mut self, index: u32, entry: &RawMessage) {
-        self.acks.commands += u32::from(entry.code.is_command());
-        self.note(index, entry);
+        if entry.code.is_command() {
+            self.note_command(entry);
+        } else {
+            self.note_notification(index, entry);
+        }
         self.delivered = index + 1;
     }
 
-    fn note(&mut self, index: u32, entry: &RawMessage) {
+    fn note_command(&mut self, command: &RawMessage) {
+        self.acks.commands += 1;
+
+        // All commands with a result store its completion id in the same field.
+        let Ok(PlainCommand { result_completion_id: id, name }) = command.decode() else { return };
+        if id != 0 {
+            self.open.insert(id, command.code);
+        }
+        if command.code == Code::RUN {
+            let monitored = self.monitor.as_ref().map(|monitor| MonitoredStep::start(monitor, &name));
+            self.steps.insert(id, RemoteStep { name, monitored });
+        }
+    }
+
+    /// Returns the id of the completion that the entry delivers, if any.
+    fn note_notification(&mut self, index: u32, entry: &RawMessage) -> Option<u32> {
+        if !entry.code.is_notification() {
+            return None;
+        }
         self.is_cancelled |= gate::is_cancellation(entry);
-        self.open.note(entry);
-        if entry.code == Code::RUN
-            && let Ok(run) = entry.decode::<PlainCommand>()
-        {
-            let monitored = self.monitor.as_ref().map(|monitor| MonitoredStep::start(monitor, &run.name));
-            self.steps.insert(run.result_completion_id, RemoteStep { name: run.name, monitored });
+
+        let Ok(Notification { id: Some(NotificationId::Completion(id)), result }) = entry.decode() else { return None };
+        self.open.remove(id);
+        self.steps.remove(&id);
+        if self.protocol >= FUTURES {
+            self.completions.insert(id, (index, !matches!(result, Some(NotificationResult::Failure(_)))));
         }
-        if entry.code.is_notification()
-            && let Ok(Notification { id: Some(NotificationId::Completion(id)), result }) = entry.decode()
-        {
-            self.steps.remove(&id);
-            if self.protocol >= FUTURES {
-                self.completions.insert(id, (index, !matches!(result, Some(NotificationResult::Failure(_)))));
-            }
-        }
+        Some(id)
     }
 
     /// Converts a suspension to the journal's form, in which any listed result ends the wait.
@@ -235,8 +219,9 @@ impl RemoteAttempt {
     /// Records the acknowledgements that a batch requests, and returns the batch.
     fn batch(&mut self, messages: Vec<RawMessage>) -> Vec<RawMessage> {
         if !messages.is_empty() {
-            self.acks.proposed.push_back(std::mem::take(&mut self.acks.requested));
-            self.uncommitted.push_back(messages.iter().map(|message| message.payload.len()).sum());
+            let bytes = messages.iter().map(counted_bytes).sum();
+            self.uncommitted.push_back(UncommittedBatch { bytes, acks: std::mem::take(&mut self.acks.requested) });
+            self.uncommitted_bytes += bytes;
         }
         messages
     }
@@ -261,8 +246,7 @@ impl RemoteAttempt {
                 RawMessage::new(message.code, &ProposeRunCompletion { notify: true, took_ms: 0, ..proposal })
             }
             AWAITING_ON => {
-                let reported = message.decode::<AwaitingOn>().ok().filter(|it| !it.executing_side_effects);
-                self.open.reported = reported.and_then(|it| it.awaiting_on).map(FutureTree::leaves);
+                self.open.set_report(message);
                 if self.steps.is_empty() {
                     self.buffered.mark_awaited();
                 }
@@ -279,8 +263,7 @@ impl RemoteAttempt {
                 if let Some(pin) = self.pin.filter(|_| self.acks.commands == 1 && code != Code::OUTPUT) {
                     pin.add(&mut message);
                 }
-                self.acks.commands += 1;
-                self.note(u32::MAX, &message);
+                self.note_command(&message);
                 message
             }
             code => return Err(violation(format!("a handler may not send {code}"))),
@@ -309,22 +292,22 @@ impl RemoteAttempt {
         Progress::Pending { messages: self.batch(request.into_iter().collect()), waiting: self.waiting() }
     }
 
-    fn send(&self, message: &RawMessage) {
-        self.outbox.push(frame::encode(message), self.delivered);
+    fn acknowledge(&self, code: Code, of: u32) {
+        self.outbox.push(frame::encode_message(code, &Ack { of }), self.delivered);
     }
 }
 
-impl Execution for RemoteAttempt {
+impl<S: MessageSource> Execution for RemoteAttempt<S> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Progress {
         if self.gate.is_some() {
             return self.poll_gate();
         }
         // The host polls again after each batch and each commit, so neither limit needs a waker.
-        let has_room = self.uncommitted.iter().sum::<usize>() < UNCOMMITTED_BYTES_SOFT_MAX;
+        let has_room = self.uncommitted_bytes < UNCOMMITTED_BYTES_SOFT_MAX;
         while has_room && !self.buffered.is_full() {
-            let received = match self.events.poll_recv(cx) {
+            let received = match self.source.poll_message(cx) {
                 Poll::Pending => break,
-                Poll::Ready(Some(ExchangeEvent::Message(frame))) => {
+                Poll::Ready(Ok(frame)) => {
                     let code = frame.message.code;
                     if self.is_draining && matches!(code, Code::RUN | Code::PROPOSE_RUN_COMPLETION) {
                         self.outbox.close();
@@ -332,13 +315,10 @@ impl Execution for RemoteAttempt {
                     self.receive(frame).map(|()| code)
                 }
                 // Only an oversized entry ends the invocation here, which would leave the object half changed.
-                Poll::Ready(Some(ExchangeEvent::Failed(RemoteFailure { failure, next: Some(Next::Fail(_)) })))
-                    if self.rights.change =>
-                {
+                Poll::Ready(Err(RemoteFailure { failure, next: Some(Next::Fail(_)) })) if self.rights.change => {
                     Err(RemoteFailure { failure, next: Some(Next::Pause(true)) })
                 }
-                Poll::Ready(Some(ExchangeEvent::Failed(failed))) => Err(failed),
-                Poll::Ready(None) => Err(Failure::new(500, "the node stopped the attempt's request").into()),
+                Poll::Ready(Err(failed)) => Err(failed),
             };
             match received {
                 Ok(Code::END | Code::SUSPENSION) => return Progress::Done { messages: self.buffered.take() },
@@ -348,7 +328,13 @@ impl Execution for RemoteAttempt {
                 }
             }
         }
+
+        // The host proposes a batch with `seen`, so a flush now would count entries that its messages precede.
+        // The poll after the batch flushes instead.
         let messages = self.buffered.take_if_due(cx);
+        if messages.is_empty() {
+            self.source.flush(cx);
+        }
         Progress::Pending { messages: self.batch(messages), waiting: None }
     }
 
@@ -360,25 +346,26 @@ impl Execution for RemoteAttempt {
         let message = entry.message();
         if message.code == Code::STEP_PERMITTED {
             if let Some(gate) = self.gate.take_if(|gate| gate.on_grant(&message)) {
-                self.launched = Some((gate.launch)());
+                self.launched = Some(LaunchedAttempt::new(&gate.endpoint));
             }
             return;
         }
-        self.note(index, &message);
+        let completion = self.note_notification(index, &message);
         self.delivered = index.saturating_add(1);
         if message.code == Code::RUN_DONE
-            && let Ok(Notification { id: Some(NotificationId::Completion(id)), .. }) = message.decode()
+            && let Some(id) = completion
             && self.acks.steps.remove(&id)
         {
-            return self.send(&RawMessage::new(RUN_ACK, &Ack { of: id }));
+            return self.acknowledge(RUN_ACK, id);
         }
-        self.send(&for_protocol(message, self.protocol));
+        self.outbox.push(frame::encode(&for_protocol(message, self.protocol)), self.delivered);
     }
 
     fn committed(&mut self) {
-        self.uncommitted.pop_front();
-        for of in self.acks.proposed.pop_front().unwrap_or_default() {
-            self.send(&RawMessage::new(COMMAND_ACK, &Ack { of }));
+        let Some(batch) = self.uncommitted.pop_front() else { return };
+        self.uncommitted_bytes -= batch.bytes;
+        for command in batch.acks {
+            self.acknowledge(COMMAND_ACK, command);
         }
     }
 
@@ -395,7 +382,7 @@ impl Execution for RemoteAttempt {
     }
 
     fn is_idle(&self) -> bool {
-        self.gate.is_none() && self.steps.is_empty() && self.open.waiting().is_some()
+        self.gate.is_none() && self.steps.is_empty() && self.open.is_waiting()
     }
 
     /// The end of the request makes the deployment suspend after its running steps. It then receives no results, not even
@@ -426,12 +413,6 @@ impl Execution for RemoteAttempt {
     /// Entries still queued when the request ended never reached the deployment.
     fn seen(&self) -> Option<u32> {
         Some(self.outbox.seen())
-    }
-}
-
-impl Drop for RemoteAttempt {
-    fn drop(&mut self) {
-        self.outbox.close();
     }
 }
 
@@ -473,27 +454,37 @@ mod tests {
     use abide_model::id::Millis;
     use abide_model::protocol::RunResult;
     use bytes::Bytes;
-    use futures_util::FutureExt as _;
     use proptest::collection::vec;
     use proptest::prelude::*;
     use prost::Message as _;
+    use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
     use super::*;
     use crate::buffered::HOLD_TIME;
-    use crate::inbox::{self, InboxSender};
+
+    type ExchangeEvent = Result<ProtocolFrame, RemoteFailure>;
+    type MockAttempt = RemoteAttempt<UnboundedReceiver<ExchangeEvent>>;
+
+    impl MessageSource for UnboundedReceiver<ExchangeEvent> {
+        fn poll_message(&mut self, _: &mut Context<'_>) -> Poll<ExchangeEvent> {
+            self.try_recv().map_or(Poll::Pending, Poll::Ready)
+        }
+
+        fn flush(&mut self, _: &mut Context<'_>) {}
+    }
 
     const ALL: HandlerRights = HandlerRights { state: true, change: true, promises: true };
 
     /// Creates an attempt with an empty journal and these events, and a sender for further ones.
-    fn attempt(protocol: u32, events: Vec<ExchangeEvent>) -> (RemoteAttempt, InboxSender) {
-        let (sender, receiver) = inbox::channel();
+    fn attempt(protocol: u32, events: Vec<ExchangeEvent>) -> (MockAttempt, UnboundedSender<ExchangeEvent>) {
+        let (sender, receiver) = unbounded_channel();
         for event in events {
-            sender.send(event).now_or_never().unwrap();
+            sender.send(event).unwrap();
         }
         (RemoteAttempt::new(RequestQueue::default(), receiver, protocol, ALL, HOLD_TIME, &[]), sender)
     }
 
-    fn poll(attempt: &mut RemoteAttempt) -> Progress {
+    fn poll(attempt: &mut MockAttempt) -> Progress {
         attempt.poll(&mut Context::from_waker(Waker::noop()))
     }
 
@@ -503,16 +494,16 @@ mod tests {
 
     fn message(code: Code, payload: &[u8]) -> ExchangeEvent {
         let message = RawMessage { code, payload: Bytes::copy_from_slice(payload) };
-        ExchangeEvent::Message(ProtocolFrame { message, wants_ack: false })
+        Ok(ProtocolFrame { message, wants_ack: false })
     }
 
     fn flagged(code: Code, payload: &[u8]) -> ExchangeEvent {
-        let ExchangeEvent::Message(frame) = message(code, payload) else { unreachable!() };
-        ExchangeEvent::Message(ProtocolFrame { wants_ack: true, ..frame })
+        let Ok(frame) = message(code, payload) else { unreachable!() };
+        Ok(ProtocolFrame { wants_ack: true, ..frame })
     }
 
     /// Returns the bytes sent to the deployment.
-    fn sent(attempt: &RemoteAttempt) -> Vec<u8> {
+    fn sent(attempt: &MockAttempt) -> Vec<u8> {
         use http_body::Body as _;
         let mut body = attempt.outbox.body();
         let mut all = Vec::new();
@@ -532,7 +523,7 @@ mod tests {
     fn batch_sizes(events: Vec<ExchangeEvent>) -> Vec<usize> {
         let (mut attempt, sender) = attempt(7, Vec::new());
         let sizes = events.into_iter().map(|event| {
-            sender.send(event).now_or_never().unwrap();
+            sender.send(event).unwrap();
             let (Progress::Pending { messages, .. } | Progress::Done { messages } | Progress::Failed { messages, .. }) =
                 poll(&mut attempt);
             messages.len()
@@ -553,7 +544,7 @@ mod tests {
             (flagged(Code::SET_STATE, &[]), 2),
             (empty(AWAITING_ON), 1),
             (empty(Code::ERROR), 1),
-            (ExchangeEvent::Failed(Failure::new(500, "the response broke off").into()), 1),
+            (Err(Failure::new(500, "the response broke off").into()), 1),
         ] {
             assert_eq!(batch_sizes(vec![empty(Code::SET_STATE), next]), [size]);
         }
@@ -571,10 +562,51 @@ mod tests {
     fn uncommitted_bytes_stop_reading_until_a_commit() {
         let (mut attempt, sender) = attempt(6, vec![message(Code::SET_STATE, &vec![0; UNCOMMITTED_BYTES_SOFT_MAX])]);
         assert!(matches!(poll(&mut attempt), Progress::Pending { messages, .. } if messages.len() == 1));
-        sender.send(message(Code::END, &[])).now_or_never().unwrap();
+        sender.send(message(Code::END, &[])).unwrap();
         assert!(matches!(poll(&mut attempt), Progress::Pending { messages, .. } if messages.is_empty()));
         attempt.committed();
         assert!(matches!(poll(&mut attempt), Progress::Done { .. }));
+    }
+
+    #[test]
+    fn joined_calls_fill_few_batches_of_bounded_length() {
+        let call = |id| PlainCommand { result_completion_id: id, name: String::new() }.encode_to_vec();
+        let (mut attempt, _more) = attempt(7, (1..=10_000).map(|id| message(Code::CALL, &call(id))).collect());
+
+        let mut sizes = Vec::new();
+        while let Progress::Pending { messages, .. } = poll(&mut attempt)
+            && !messages.is_empty()
+        {
+            assert!(attempt.is_idle());
+            sizes.push(messages.len());
+            attempt.committed();
+        }
+
+        assert_eq!(sizes, [&[1_024; 9][..], &[784]].concat());
+    }
+
+    #[test]
+    fn attempt_is_idle_exactly_when_it_awaits_results() {
+        let sleep = |id| message(Code::SLEEP, &[0x58, id]);
+        let step = || [message(Code::RUN, &[0x58, 1]), message(Code(5), &[8, 1, 0x72, 0])];
+        let awaits_completion = |id| message(AWAITING_ON, &[0x0a, 3, 0x0a, 1, id]);
+        let awaits_signal = || message(AWAITING_ON, &[0x0a, 3, 0x12, 1, 17]);
+        let runs_side_effects = message(AWAITING_ON, &[0x0a, 3, 0x12, 1, 17, 0x10, 1]);
+        for (events, completions) in [
+            (vec![sleep(1), sleep(2)], Some(vec![1, 2])),
+            (vec![sleep(1), sleep(2), awaits_completion(2)], Some(vec![2])),
+            (vec![sleep(1), awaits_completion(1), sleep(2)], Some(vec![1, 2])),
+            (vec![awaits_signal()], Some(vec![])),
+            (vec![awaits_completion(1)], None),
+            (vec![runs_side_effects], None),
+            (step().into(), None),
+            (step().into_iter().chain([awaits_completion(1)]).collect(), Some(vec![1])),
+        ] {
+            let (mut attempt, _more) = attempt(7, events);
+            poll(&mut attempt);
+            assert_eq!(attempt.is_idle(), completions.is_some());
+            assert_eq!(attempt.waiting().map(|awaited| awaited.completions), completions);
+        }
     }
 
     /// The golden traces of version 7 in the specification.
@@ -641,9 +673,9 @@ mod tests {
             (ALL, message(Code::SUSPENSION, &[])),
             (ALL, message(Code(5), &[8, 1, 0x72, 1, b'7'])),
         ] {
-            let (sender, receiver) = inbox::channel();
-            sender.send(message(Code::SLEEP, &[0x58, 9])).now_or_never().unwrap();
-            sender.send(sent).now_or_never().unwrap();
+            let (sender, receiver) = unbounded_channel();
+            sender.send(message(Code::SLEEP, &[0x58, 9])).unwrap();
+            sender.send(sent).unwrap();
             let mut attempt = RemoteAttempt::new(RequestQueue::default(), receiver, 6, rights, HOLD_TIME, &[]);
             let Progress::Failed { messages, failure, next: None } = poll(&mut attempt) else { panic!("{rights:?}") };
             assert_eq!((messages.len(), failure.code), (1, VIOLATION), "{}", failure.message);
@@ -662,13 +694,13 @@ mod tests {
             reported in vec((code(), vec(0_u8..40, 0..12), any::<bool>()), 0..12),
             journal in vec((code(), vec(0_u8..40, 0..12)), 0..6),
         ) {
-            let (sender, receiver) = inbox::channel();
+            let (sender, receiver) = unbounded_channel();
             let count = reported.len();
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
             let _timers = runtime.enter();
             for (code, payload, wants_ack) in reported {
                 let message = RawMessage { code: Code(code), payload: payload.into() };
-                sender.send(ExchangeEvent::Message(ProtocolFrame { message, wants_ack })).now_or_never().unwrap();
+                sender.send(Ok(ProtocolFrame { message, wants_ack })).unwrap();
             }
             let journal: Vec<_> = journal.iter().map(|(code, payload)| entry(Code(*code), payload)).collect();
             let mut attempt = RemoteAttempt::new(RequestQueue::default(), receiver, protocol, ALL, HOLD_TIME, &journal);
@@ -687,21 +719,21 @@ mod tests {
 
     #[test]
     fn awaited_completions_are_inferred() {
-        let mut open = OpenCompletions::default();
+        let (mut attempt, _more) = attempt(6, Vec::new());
         let entry = |code, payload: &[u8]| RawMessage { code, payload: Bytes::copy_from_slice(payload) };
-        open.note(&entry(Code::SET_STATE, &[0x0a, 1, b'k']));
-        assert_eq!(open.waiting(), None);
+        attempt.replayed(0, &entry(Code::SET_STATE, &[0x0a, 1, b'k']));
+        assert_eq!(attempt.waiting(), None);
         // A call whose id is completion 1 and whose result is 2, and a sleep.
-        open.note(&entry(Code::CALL, &[0x50, 1, 0x58, 2]));
-        open.note(&entry(Code::SLEEP, &[0x08, 9, 0x58, 3]));
-        open.note(&entry(Code::CALL_INVOCATION_ID, &[0x08, 1, 0x82, 1, 0]));
-        assert_eq!(open.waiting(), Some(Awaiting { completions: vec![2, 3], ..Awaiting::default() }));
-        open.note(&entry(Code::RUN, &[0x58, 4]));
-        assert_eq!(open.waiting(), None, "a step runs");
+        attempt.replayed(0, &entry(Code::CALL, &[0x50, 1, 0x58, 2]));
+        attempt.replayed(0, &entry(Code::SLEEP, &[0x08, 9, 0x58, 3]));
+        attempt.replayed(0, &entry(Code::CALL_INVOCATION_ID, &[0x08, 1, 0x82, 1, 0]));
+        assert_eq!(attempt.waiting(), Some(Awaiting { completions: vec![2, 3], ..Awaiting::default() }));
+        attempt.replayed(0, &entry(Code::RUN, &[0x58, 4]));
+        assert_eq!(attempt.waiting(), None, "a step runs");
         for id in [2, 3, 4] {
-            open.note(&entry(Code::RUN_DONE, &[0x08, id, 0x22, 0]));
+            attempt.replayed(0, &entry(Code::RUN_DONE, &[0x08, id, 0x22, 0]));
         }
-        assert_eq!(open.waiting(), None);
+        assert_eq!(attempt.waiting(), None);
     }
 
     #[test]

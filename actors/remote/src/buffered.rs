@@ -12,8 +12,15 @@ use tokio::time::{Sleep, sleep};
 
 /// Default of the maximum time for which a message is buffered, so that a long step shows in the journal.
 pub(crate) const HOLD_TIME: Duration = Duration::from_millis(5);
-/// A batch ends once its messages have this many bytes.
+/// A batch ends once its messages count as this many bytes.
 const BATCH_BYTES_SOFT_MAX: usize = 1 << 20;
+/// A smaller message counts as this many bytes, which bounds the number of messages in a batch.
+const MESSAGE_BYTES_MIN: usize = 1 << 10;
+
+/// Returns the bytes with which a message counts towards the limits of an attempt.
+pub(crate) fn counted_bytes(message: &RawMessage) -> usize {
+    message.payload.len().max(MESSAGE_BYTES_MIN)
+}
 
 /// Returns whether a command only reads or changes the state that came with the request, or sets the result.
 pub(crate) fn is_local(code: Code) -> bool {
@@ -45,7 +52,7 @@ impl BufferedMessages {
 
     pub(crate) fn push(&mut self, message: RawMessage) {
         self.is_awaited |= !is_local(message.code) && message.code != Code::RUN;
-        self.bytes += message.payload.len();
+        self.bytes += counted_bytes(&message);
         self.messages.push(message);
     }
 

@@ -1,7 +1,7 @@
 //! Opens TCP connections. The addresses of a host race (RFC 8305), so a silent one cannot use up the time limit.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -18,10 +18,10 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// Unanswered probes after which a connection fails.
 const PROBES_MAX: u32 = 3;
 
-/// Resolves `host` and connects to an address that `reach` allows.
+/// Resolves `host` and connects to an address that `reach` allows. The error omits both arguments, which callers add.
 pub(crate) async fn connect(host: &str, port: u16, reach: Reach) -> Result<TcpStream, String> {
     let addresses = lookup_host((host, port)).await.map_err(|error| error.to_string())?;
-    let stream = race(addresses.collect(), reach, TcpStream::connect).await?;
+    let stream = race(host, addresses.collect(), reach, TcpStream::connect).await?;
     let _ = stream.set_nodelay(true);
     if let Err(error) = enable_keepalive(&stream) {
         tracing::debug!(%error, "cannot enable TCP keepalive");
@@ -40,15 +40,25 @@ fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the first connection that succeeds, or the last error.
-async fn race<T, F>(mut addresses: Vec<SocketAddr>, reach: Reach, dial: impl Fn(SocketAddr) -> F) -> Result<T, String>
+/// Returns the first connection to an address of `host` that succeeds, or the last error.
+async fn race<T, F>(
+    host: &str,
+    mut addresses: Vec<SocketAddr>,
+    reach: Reach,
+    dial: impl Fn(SocketAddr) -> F,
+) -> Result<T, String>
 where
     F: Future<Output = io::Result<T>>,
 {
+    let is_name = host.parse::<IpAddr>().is_err();
+    let explain = move |address: SocketAddr, reason: String| {
+        if is_name { format!("{}: {reason}", address.ip()) } else { reason }
+    };
+
     let mut reason = "the host name has no address".to_owned();
     addresses.retain(|address| {
         let Some(refusal) = reach.refusal(address.ip()) else { return true };
-        reason = format!("{} is not allowed: {refusal}", address.ip());
+        reason = explain(*address, format!("the address is not allowed: {refusal}"));
         false
     });
     let mut pending = FuturesUnordered::new();
@@ -59,7 +69,7 @@ where
             let address = addresses.remove(other_family.unwrap_or(0));
             was_ipv6 = Some(address.is_ipv6());
             let dialing = dial(address);
-            pending.push(async move { dialing.await.map_err(|error| format!("{address}: {error}")) });
+            pending.push(async move { dialing.await.map_err(|error| explain(address, error.to_string())) });
         }
         tokio::select! {
             result = pending.next() => match result {
@@ -76,14 +86,18 @@ where
 mod tests {
     use super::*;
 
-    /// Races without sockets. Port 0 refuses, and any other port answers after that many milliseconds.
     async fn winner(addresses: &[&str], loopback: bool) -> Result<u16, String> {
+        winner_of("localhost", addresses, loopback).await
+    }
+
+    /// Races without sockets. Port 0 refuses, and any other port answers after that many milliseconds.
+    async fn winner_of(host: &str, addresses: &[&str], loopback: bool) -> Result<u16, String> {
         let addresses = addresses.iter().map(|address| address.parse().unwrap()).collect();
         let dial = |address: SocketAddr| async move {
             sleep(Duration::from_millis(address.port().into())).await;
             if address.port() == 0 { Err(io::Error::other("refused")) } else { Ok(address.port()) }
         };
-        race(addresses, Reach { loopback, private: false }, dial).await
+        race(host, addresses, Reach { loopback, private: false }, dial).await
     }
 
     #[cfg(target_os = "linux")]
@@ -107,7 +121,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn race_fails_only_when_every_address_does() {
         assert_eq!(winner(&["[::1]:900", "127.0.0.1:0"], true).await, Ok(900));
-        assert_eq!(winner(&["[::1]:0", "127.0.0.1:0"], true).await.unwrap_err(), "127.0.0.1:0: refused");
+        assert_eq!(winner(&["[::1]:0", "127.0.0.1:0"], true).await.unwrap_err(), "127.0.0.1: refused");
         assert!(winner(&["[::1]:1"], false).await.unwrap_err().contains("deployments.loopback"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn error_for_an_ip_address_does_not_repeat_it() {
+        for (host, address) in [("127.0.0.1", "127.0.0.1:0"), ("::1", "[::1]:0")] {
+            assert_eq!(winner_of(host, &[address], true).await.unwrap_err(), "refused");
+            let refusal = winner_of(host, &[address], false).await.unwrap_err();
+            assert!(refusal.starts_with("the address is not allowed") && !refusal.contains(host), "{refusal}");
+        }
     }
 }

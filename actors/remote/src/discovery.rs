@@ -1,16 +1,15 @@
 //! Fetches the manifest of a deployment (service protocol §1.1).
 
-use std::error::Error;
 use std::time::Duration;
 
 use abide_model::causes::with_causes;
 use abide_model::limits;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, header};
-use http_body::Body;
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use tokio::time::{sleep, timeout};
 
+use crate::body::{ExchangeError, ResponseBody};
 use crate::endpoint::{Address, ConnectError, Endpoint, HttpAddress};
 use crate::function::{COLD_START_TIME, FunctionLink, FunctionRequest, InvokeError};
 use crate::manifest::{Manifest, ManifestError};
@@ -103,30 +102,29 @@ async fn fetch_from_function(endpoint: &Endpoint, function: &FunctionLink) -> Re
         error: answer(error.to_string()),
         is_transient: matches!(error, InvokeError::Throttled { .. }),
     })?;
-    read_manifest(response.map(Full::new)).await
+    read_manifest(response.map(|body| ResponseBody::Whole(Some(body)))).await
 }
 
 async fn fetch_over_http(endpoint: &Endpoint, address: &HttpAddress) -> Result<Discovered, FetchError> {
-    let mut channel = endpoint
+    let uri = address.uri(PATH).map_err(answer)?;
+    let channel = endpoint
         .channel(address, true)
         .await
         .map_err(|error| FetchError { error: error.into(), is_transient: true })?;
+    let mut request = channel.head(Method::GET, &uri, endpoint.signed_headers(PATH, None));
+    request.headers_mut().append(header::ACCEPT, HeaderValue::from_static(ACCEPT));
+
     let nothing = RequestQueue::default();
     nothing.close();
-    let request = endpoint.request(address, &channel, PATH, None).header(header::ACCEPT, ACCEPT).body(nothing.body());
-    let request = request.map_err(|error| answer(error.to_string()))?;
-    let response = channel.send(request).await.map_err(|error| {
-        // An HTTP/1.1 server rejects the HTTP/2 preface as a bad request.
-        let text = with_causes(&error);
-        if text.contains("frame") || text.contains("http2") { DiscoveryError::Http1.into() } else { broken(text) }
+    let response = channel.send(request, &nothing).await.map_err(|error| match error {
+        // An HTTP/1.1 server rejects the HTTP/2 preface as a bad request, which is no valid frame.
+        ExchangeError::Http2(error) if !error.is_io() => DiscoveryError::Http1.into(),
+        error => broken(with_causes(&error)),
     })?;
     read_manifest(response).await
 }
 
-async fn read_manifest<B>(response: Response<B>) -> Result<Discovered, FetchError>
-where
-    B: Body<Error: Into<Box<dyn Error + Send + Sync>>>,
-{
+async fn read_manifest(response: Response<ResponseBody>) -> Result<Discovered, FetchError> {
     let (parts, body) = response.into_parts();
     if parts.status != StatusCode::OK {
         let text = format!("discovery returned {}: is it a Restate service?", parts.status);

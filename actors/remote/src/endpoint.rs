@@ -10,21 +10,20 @@ use abide_model::causes::with_causes;
 use abide_model::protocol::Header;
 use abide_tls::Authorities;
 use http::uri::{Authority, Scheme};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Uri, header};
-use hyper::body::Incoming;
-use hyper::client::conn::http2;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Uri, header};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+use crate::body::{ExchangeError, ResponseBody};
 use crate::connect::connect;
 use crate::function::{FunctionInvoker, FunctionLink, FunctionTarget};
 use crate::gate::KnownRules;
 use crate::http1::{Http1Lease, Http1Pool};
-use crate::http2::{Http2Link, PING_TIMEOUT_MIN};
+use crate::http2::{Http2Link, PING_TIMEOUT_MIN, remove_connection_headers};
 use crate::identity::SigningIdentity;
-use crate::outbox::OutboxStream;
+use crate::outbox::RequestQueue;
 use crate::pool::{Negotiated, Pool, StreamPermit};
 use crate::quick_acks::QuickAcks;
 use crate::reach::Reach;
@@ -80,6 +79,14 @@ pub(crate) struct HttpAddress {
     http1: bool,
 }
 
+impl HttpAddress {
+    /// Returns the URL of `path`, which is relative to this address, or the text of the failure.
+    pub(crate) fn uri(&self, path: &str) -> Result<Uri, String> {
+        let uri = format!("{}://{}{}{path}", self.scheme, self.authority, self.path);
+        uri.parse().map_err(|error| format!("cannot build the request: {error}"))
+    }
+}
+
 pub struct Endpoint {
     pub(crate) address: Address,
     headers: HeaderMap,
@@ -90,7 +97,7 @@ pub struct Endpoint {
     http1_pool: Http1Pool,
     /// The longest inactivity timeout of the deployment's handlers.
     pub(crate) inactivity_max: OnceLock<Duration>,
-    pub(crate) silent: SilentRequests,
+    pub(crate) silent: Arc<SilentRequests>,
     /// Whether a connection has failed after a long silence, and no response has begun since.
     pub(crate) seems_frozen: AtomicBool,
     /// Whether the last connection used HTTP/2. Otherwise attempts do not wait for a shared handshake.
@@ -117,8 +124,8 @@ impl Drop for LaunchedAttempt {
 
 /// A connection that is ready for one request.
 pub(crate) struct RequestChannel {
-    sender: HttpSender,
-    _stream: Option<StreamPermit>,
+    link: OpenedLink,
+    permit: Option<StreamPermit>,
     /// Whether the connection was open already, so the server may have closed it unnoticed.
     pub(crate) is_reused: bool,
 }
@@ -128,16 +135,41 @@ enum OpenedLink {
     Http2(Http2Link),
 }
 
-enum HttpSender {
-    Http1(Http1Lease),
-    Http2(http2::SendRequest<OutboxStream>),
-}
-
 impl RequestChannel {
-    pub(crate) async fn send(&mut self, request: Request<OutboxStream>) -> Result<Response<Incoming>, hyper::Error> {
-        match &mut self.sender {
-            HttpSender::Http1(lease) => lease.sender().send_request(request).await,
-            HttpSender::Http2(sender) => sender.send_request(request).await,
+    /// Returns the head of a request to the absolute `uri`, in the form of this connection's protocol.
+    pub(crate) fn head(&self, method: Method, uri: &Uri, mut headers: HeaderMap) -> Request<()> {
+        let mut head = Request::new(());
+        *head.method_mut() = method;
+        match self.link {
+            OpenedLink::Http1(_) => {
+                let host = uri.authority().and_then(|authority| HeaderValue::try_from(authority.as_str()).ok());
+                headers.append(header::HOST, host.expect("an absolute URL has an authority of visible ASCII"));
+                *head.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
+            }
+            OpenedLink::Http2(_) => {
+                remove_connection_headers(&mut headers);
+                *head.uri_mut() = uri.clone();
+            }
+        }
+        *head.headers_mut() = headers;
+        head
+    }
+
+    /// Sends a request and waits for the response headers. Poll it again after each change of `outbox`.
+    pub(crate) async fn send(
+        self,
+        head: Request<()>,
+        outbox: &RequestQueue,
+    ) -> Result<Response<ResponseBody>, ExchangeError> {
+        match self.link {
+            OpenedLink::Http1(mut lease) => {
+                let response = lease.sender().send_request(head.map(|()| outbox.body())).await?;
+                Ok(response.map(|body| ResponseBody::Http1 { body, _lease: lease }))
+            }
+            OpenedLink::Http2(link) => {
+                let response = link.send(head, outbox).await?;
+                Ok(response.map(|stream| ResponseBody::Http2 { stream, _permit: self.permit }))
+            }
         }
     }
 }
@@ -202,7 +234,7 @@ impl Endpoint {
             pool: Pool::default(),
             http1_pool: Http1Pool::default(),
             inactivity_max: OnceLock::new(),
-            silent: SilentRequests::default(),
+            silent: Arc::default(),
             seems_frozen: AtomicBool::new(false),
             expects_http2: AtomicBool::new(expects_http2),
             launched: AtomicUsize::new(0),
@@ -239,25 +271,6 @@ impl Endpoint {
         headers
     }
 
-    /// Builds a signed request to `path`, which is relative to the deployment's address.
-    pub(crate) fn request(
-        &self,
-        address: &HttpAddress,
-        channel: &RequestChannel,
-        path: &str,
-        key: Option<&str>,
-    ) -> http::request::Builder {
-        let mut builder = Request::builder();
-        if let Some(headers) = builder.headers_mut() {
-            *headers = self.signed_headers(path, key);
-        }
-        let path = format!("{}{path}", address.path);
-        if matches!(channel.sender, HttpSender::Http1(_)) {
-            return builder.uri(path).header(header::HOST, address.authority.as_str());
-        }
-        builder.uri(format!("{}://{}{path}", address.scheme, address.authority))
-    }
-
     /// Returns a connection for one request. `fresh` excludes connections that are open already.
     pub(crate) async fn channel(&self, address: &HttpAddress, fresh: bool) -> Result<RequestChannel, ConnectError> {
         let failed = |reason: String| ConnectError { authority: address.authority.to_string(), reason };
@@ -284,20 +297,17 @@ impl Endpoint {
                 Negotiated::Http1 => break,
             };
             if permit.is_allowed(link).await {
-                let sender = HttpSender::Http2(link.sender.clone());
-                return Ok(RequestChannel { sender, _stream: Some(permit), is_reused });
+                let link = OpenedLink::Http2(link.clone());
+                return Ok(RequestChannel { link, permit: Some(permit), is_reused });
             }
         }
         let idle = if fresh || unshared.is_some() { None } else { self.http1_pool.take() };
         let is_reused = idle.is_some();
-        let sender = match unshared.or(idle) {
-            Some(lease) => HttpSender::Http1(lease),
-            None => match self.open(address).await.map_err(failed)? {
-                OpenedLink::Http1(lease) => HttpSender::Http1(lease),
-                OpenedLink::Http2(link) => HttpSender::Http2(link.sender),
-            },
+        let link = match unshared.or(idle) {
+            Some(lease) => OpenedLink::Http1(lease),
+            None => self.open(address).await.map_err(failed)?,
         };
-        Ok(RequestChannel { sender, _stream: None, is_reused })
+        Ok(RequestChannel { link, permit: None, is_reused })
     }
 
     async fn open(&self, address: &HttpAddress) -> Result<OpenedLink, String> {

@@ -4,39 +4,29 @@
 //! ends the request, which asks the deployment to suspend. A deployment that does not suspend is disconnected. After a
 //! suspension, the next attempt starts when an awaited result arrives.
 
-use std::error::Error;
-use std::sync::Arc;
+use std::future::poll_fn;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, ready};
 
 use abide_model::causes::with_causes;
 use abide_model::command::Next;
 use abide_model::error::TOO_LARGE;
 use abide_model::id::InvocationId;
-use abide_model::protocol::{Code, Failure};
+use abide_model::protocol::Failure;
 use abide_sdk::host::RemoteFailure;
-use bytes::Bytes;
-use futures_util::FutureExt as _;
-use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
-use http_body_util::{BodyExt as _, Either, Full};
-use hyper::body::Incoming;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Uri, header};
 
-use crate::endpoint::{Address, Endpoint, HttpAddress, RequestChannel};
+use crate::body::{ExchangeError, ResponseBody};
+use crate::endpoint::{Address, Endpoint, HttpAddress};
 use crate::frame::{Decoder, OversizedMessage, ProtocolFrame};
 use crate::function::FunctionLink;
 use crate::gate::PermitNeeds;
-use crate::inbox::{ExchangeEvent, InboxSender};
-use crate::manifest::{AttemptSettings, Defaults};
+use crate::manifest::AttemptSettings;
 use crate::outbox::RequestQueue;
-use crate::silent::SilentRequest;
+use crate::timeouts::RequestTimeouts;
 
-/// Time limit for the end of a response after its last message.
-const DRAIN_TIME: Duration = Duration::from_secs(5);
-/// Maximum time that a handler gets to suspend before its silence is reported.
-const SUSPEND_TIME_MAX: Duration = Duration::from_secs(5);
 const RUNNING_HINT: &str = "the handler may still be running";
-const FROZEN_HINT: &str = "an earlier connection ended in silence, so the process may be frozen";
 /// The TypeScript SDK 1.17 registers on Node.js 20. It then sends the headers of each response, but no message.
 const NO_MESSAGE_HINT: &str = "the handler may still be running, or the TypeScript SDK needs Node.js 22";
 const FUNCTION_HINT: &str = "the function may still be running, or Lambda throttles it";
@@ -47,6 +37,8 @@ pub(crate) struct HandlerRoute {
     pub(crate) handler: String,
     /// `/invoke/SERVICE/HANDLER`.
     pub(crate) path: String,
+    /// The path at the deployment's address. The first request over HTTP builds it.
+    pub(crate) uri: OnceLock<Result<Uri, String>>,
 }
 
 pub(crate) struct Exchange {
@@ -54,7 +46,10 @@ pub(crate) struct Exchange {
     pub(crate) route: Arc<HandlerRoute>,
     pub(crate) id: InvocationId,
     pub(crate) key: Option<String>,
-    pub(crate) headers: HeaderMap,
+    /// The type of both bodies, which names the protocol version.
+    pub(crate) content_type: HeaderValue,
+    /// The headers that describe this invocation.
+    pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
     pub(crate) outbox: RequestQueue,
     pub(crate) settings: AttemptSettings,
     /// The permits that a flow needs before its request is sent.
@@ -63,97 +58,83 @@ pub(crate) struct Exchange {
 
 /// The body of a successful response.
 pub(crate) struct MessageStream {
-    /// A function returns its whole body at once.
-    body: Either<Incoming, Full<Bytes>>,
+    body: ResponseBody,
     decoder: Decoder,
+    timeouts: RequestTimeouts,
     /// Explains a silence at this point of the response.
     hint: &'static str,
-    _channel: Option<RequestChannel>,
 }
 
 impl MessageStream {
-    /// Reads the rest in the background, because servers close a connection with many resets. Some SDKs end the
-    /// response only after the request.
-    pub(crate) fn drain(mut self) {
-        while let Some(frame) = self.body.frame().now_or_never() {
-            if !matches!(frame, Some(Ok(_))) {
-                return;
-            }
-        }
-        tokio::spawn(timeout(DRAIN_TIME, self.read_to_end()));
+    /// See [`ResponseBody::flush_request`].
+    pub(crate) fn flush_request(&mut self, cx: &mut Context<'_>) {
+        self.body.flush_request(cx);
     }
 
-    async fn read_to_end(mut self) {
-        while let Some(Ok(_)) = self.body.frame().await {}
+    /// See [`ResponseBody::drain`].
+    pub(crate) fn drain(self) {
+        self.body.drain();
     }
 }
 
 impl Exchange {
-    /// Forwards the deployment's messages until the final one, or until the receiver is dropped.
-    pub(crate) async fn run(self, events: InboxSender) {
-        let mut response = None;
-        let forward = async {
-            let response = response.insert(self.open().await?);
-            loop {
-                let frame = self.next(response).await?;
-                let is_last = matches!(frame.message.code, Code::END | Code::SUSPENSION | Code::ERROR);
-                if !events.send(ExchangeEvent::Message(frame)).await || is_last {
-                    return Ok(());
-                }
-            }
-        };
-        let ended: Result<(), RemoteFailure> = tokio::select! {
-            biased;
-            () = events.closed() => Ok(()),
-            ended = forward => ended,
-        };
-        self.outbox.close();
-        if let Err(failed) = ended {
-            events.send(ExchangeEvent::Failed(failed)).await;
-        } else if let Some(response) = response {
-            response.drain();
-        }
-    }
-
     /// Sends the request, and checks the head of the response.
     pub(crate) async fn open(&self) -> Result<MessageStream, RemoteFailure> {
-        let (response, channel) = match &self.endpoint.address {
-            Address::Http(address) => {
-                let (response, channel) = self.send(address).await?;
-                (response.map(Either::Left), Some(channel))
-            }
+        let mut timeouts = RequestTimeouts::default();
+        let response = match &self.endpoint.address {
+            Address::Http(address) => self.send(address, &mut timeouts).await?,
             // Boxed, so that attempts over HTTP do not carry its state.
-            Address::Function(function) => (Box::pin(self.invoke(function)).await?.map(Either::Right), None),
+            Address::Function(function) => Box::pin(self.invoke(function, &mut timeouts)).await?,
         };
+        timeouts.restart();
         if self.endpoint.seems_frozen.load(Ordering::Relaxed) {
             self.endpoint.seems_frozen.store(false, Ordering::Relaxed);
         }
-        let status = response.status();
-        if status != StatusCode::OK {
-            return Err(refused(status, response.headers()));
-        }
-        let found = response.headers().get(header::CONTENT_TYPE);
-        let expected = self.headers.get(header::ACCEPT);
-        if found != expected {
-            let [found, expected] = [found, expected]
-                .map(|value| String::from_utf8_lossy(value.map(HeaderValue::as_bytes).unwrap_or_default()));
-            return Err(failed(format!("the deployment answered with content type `{found}`, not `{expected}`")));
+
+        let (head, body) = response.into_parts();
+        if let Err(failure) = self.check_head(head.status, &head.headers) {
+            // Some SDKs end a refusal only after the request.
+            self.outbox.discard_unsent();
+            self.outbox.close();
+            body.drain();
+            return Err(failure);
         }
         self.outbox.answered();
-        Ok(MessageStream {
-            body: response.into_body(),
-            decoder: Decoder::default(),
-            hint: NO_MESSAGE_HINT,
-            _channel: channel,
-        })
+        Ok(MessageStream { body, decoder: Decoder::default(), timeouts, hint: NO_MESSAGE_HINT })
+    }
+
+    fn check_head(&self, status: StatusCode, headers: &HeaderMap) -> Result<(), RemoteFailure> {
+        if status != StatusCode::OK {
+            return Err(refused(status, headers));
+        }
+        let found = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
+        let expected = self.content_type.as_bytes();
+        if found != expected {
+            let [found, expected] = [found, expected].map(String::from_utf8_lossy);
+            return Err(failed(format!("the deployment answered with content type `{found}`, not `{expected}`")));
+        }
+        Ok(())
+    }
+
+    /// Adds the headers of the protocol. They replace additional headers of the same name.
+    pub(crate) fn add_headers(&self, request: &mut HeaderMap) {
+        request.insert(header::CONTENT_TYPE, self.content_type.clone());
+        request.insert(header::ACCEPT, self.content_type.clone());
+        for (name, value) in &self.headers {
+            request.insert(name, value.clone());
+        }
     }
 
     /// Invokes a function and waits for its whole response.
-    async fn invoke(&self, function: &FunctionLink) -> Result<Response<Full<Bytes>>, RemoteFailure> {
+    async fn invoke(
+        &self,
+        function: &FunctionLink,
+        timeouts: &mut RequestTimeouts,
+    ) -> Result<Response<ResponseBody>, RemoteFailure> {
         tokio::select! {
             biased;
-            response = function.exchange(self) => Ok(response?.map(Full::new)),
-            () = self.silence(FUNCTION_HINT) => {
+            response = function.exchange(self) => Ok(response?.map(|body| ResponseBody::Whole(Some(body)))),
+            () = poll_fn(|cx| timeouts.poll(self, FUNCTION_HINT, cx)) => {
                 let abort = self.settings.abort;
                 Err(failed(format!("the function did not answer within the abort timeout of {abort:?}: {FUNCTION_HINT}")))
             }
@@ -161,23 +142,25 @@ impl Exchange {
     }
 
     /// Sends the request and waits for the response headers.
-    async fn send(&self, address: &HttpAddress) -> Result<(Response<Incoming>, RequestChannel), RemoteFailure> {
+    async fn send(
+        &self,
+        address: &HttpAddress,
+        timeouts: &mut RequestTimeouts,
+    ) -> Result<Response<ResponseBody>, RemoteFailure> {
+        let HandlerRoute { path, uri, .. } = &*self.route;
+        let uri = uri.get_or_init(|| address.uri(path)).as_ref().map_err(failed)?;
         let mut fresh = false;
         loop {
-            let mut channel = self.endpoint.channel(address, fresh).await.map_err(|error| failed(error.to_string()))?;
-            let request = self
-                .endpoint
-                .request(address, &channel, &self.route.path, self.key.as_deref())
-                .method(http::Method::POST);
-            let mut request = request
-                .body(self.outbox.body())
-                .map_err(|error| failed(format!("cannot build the request: {error}")))?;
-            request.headers_mut().extend(self.headers.clone());
+            let channel = self.endpoint.channel(address, fresh).await.map_err(|error| failed(error.to_string()))?;
+            let is_reused = channel.is_reused;
+            let mut request = channel.head(Method::POST, uri, self.endpoint.signed_headers(path, self.key.as_deref()));
+            self.add_headers(request.headers_mut());
+
             // The Go and Java SDKs send their headers only when the handler first awaits.
             let sent = tokio::select! {
                 biased;
-                sent = channel.send(request) => sent,
-                () = self.silence(NO_MESSAGE_HINT) => {
+                sent = channel.send(request, &self.outbox) => sent,
+                () = poll_fn(|cx| timeouts.poll(self, NO_MESSAGE_HINT, cx)) => {
                     return Err(failed(format!(
                         "the deployment sent no response headers within the abort timeout of {:?}: {NO_MESSAGE_HINT}",
                         self.settings.abort
@@ -185,76 +168,53 @@ impl Exchange {
                 }
             };
             match sent {
-                Ok(response) => return Ok((response, channel)),
-                Err(error) if error.is_timeout() => return Err(self.frozen(&error)),
+                Ok(response) => return Ok(response),
+                Err(error @ ExchangeError::Frozen) => return Err(self.frozen(&error)),
                 // The server may have closed the pooled connection unnoticed.
-                Err(_) if channel.is_reused && self.outbox.rewind() => fresh = true,
+                Err(_) if is_reused && self.outbox.rewind() => fresh = true,
                 Err(error) => return Err(failed(format!("the connection failed: {}", with_causes(&error)))),
             }
+            timeouts.restart();
         }
     }
 
-    /// Waits for the deployment's next message.
-    pub(crate) async fn next(&self, response: &mut MessageStream) -> Result<ProtocolFrame, RemoteFailure> {
-        let MessageStream { body, decoder, hint, .. } = response;
+    /// Returns the deployment's next message.
+    pub(crate) fn poll_next(
+        &self,
+        response: &mut MessageStream,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<ProtocolFrame, RemoteFailure>> {
+        let MessageStream { body, decoder, timeouts, hint } = response;
         loop {
             if let Some(frame) = decoder.next().map_err(too_large)? {
                 *hint = RUNNING_HINT;
-                return Ok(frame);
+                return Poll::Ready(Ok(frame));
             }
-            let since = Instant::now();
-            // The order spares a timer for data that has arrived.
-            let frame = tokio::select! {
-                biased;
-                frame = body.frame() => frame,
-                () = self.silence(hint) => {
-                    let abort = self.settings.abort;
-                    return Err(failed(format!("the handler did not suspend within {abort:?}: {hint}")));
-                }
+            let Poll::Ready(data) = body.poll_data(cx) else {
+                ready!(timeouts.poll(self, hint, cx));
+                let abort = self.settings.abort;
+                return Poll::Ready(Err(failed(format!("the handler did not suspend within {abort:?}: {hint}"))));
             };
-            match frame {
-                None if decoder.is_partial() => return Err(failed("the response ended within a message")),
-                None => return Err(failed("the response ended before the handler did")),
-                Some(Err(error)) if since.elapsed() >= self.endpoint.ping_timeout() => return Err(self.frozen(&*error)),
-                Some(Err(error)) => return Err(failed(format!("the response broke off: {}", with_causes(&*error)))),
-                Some(Ok(frame)) => decoder.push(&frame.into_data().unwrap_or_default()),
-            }
+
+            let failure = match data {
+                Some(Ok(bytes)) => {
+                    timeouts.restart();
+                    decoder.push(&bytes);
+                    continue;
+                }
+                None if decoder.is_partial() => failed("the response ended within a message"),
+                None => failed("the response ended before the handler did"),
+                Some(Err(error @ ExchangeError::Frozen)) => self.frozen(&error),
+                // HTTP/1.1 has no pings.
+                Some(Err(error)) if timeouts.waited() >= self.endpoint.ping_timeout() => self.frozen(&error),
+                Some(Err(error)) => failed(format!("the response broke off: {}", with_causes(&error))),
+            };
+            return Poll::Ready(Err(failure));
         }
     }
 
-    /// Ends the request after the inactivity timeout, and completes after the abort timeout that follows.
-    ///
-    /// Sending to the deployment counts as activity. Callers drop the future when they receive anything.
-    async fn silence(&self, hint: &'static str) {
-        let AttemptSettings { inactivity, abort, .. } = self.settings;
-        let mut since = Instant::now();
-        let list = |since, hint| {
-            self.endpoint.silent.add(SilentRequest { route: Arc::clone(&self.route), id: self.id, since, hint })
-        };
-        // A ping ends each retry before its own silence would be reported.
-        let is_frozen = self.endpoint.seems_frozen.load(Ordering::Relaxed);
-        let listed = is_frozen.then(|| list(since, FROZEN_HINT));
-        let patience = if inactivity.is_zero() {
-            // This value only asks for immediate suspensions, so it is no measure for the length of a step.
-            Defaults::default().inactivity
-        } else if self.outbox.is_closed() {
-            inactivity
-        } else {
-            sleep(inactivity).await;
-            while let Some(sent_at) = self.outbox.sent_at().filter(|at| at.elapsed() < inactivity) {
-                since = sent_at;
-                sleep_until(sent_at + inactivity).await;
-            }
-            self.outbox.close();
-            inactivity.min(SUSPEND_TIME_MAX)
-        };
-        sleep(patience.min(abort)).await;
-        let _listed = listed.unwrap_or_else(|| list(since, hint));
-        sleep(abort.saturating_sub(patience)).await;
-    }
-
-    /// Explains a connection that failed after a long silence. hyper does not name an unanswered ping in a body's error.
-    fn frozen(&self, error: &dyn Error) -> RemoteFailure {
+    /// Explains a connection that failed after a long silence.
+    fn frozen(&self, error: &ExchangeError) -> RemoteFailure {
         self.endpoint.seems_frozen.store(true, Ordering::Relaxed);
         failed(format!(
             "the connection ended after more than {:?} of silence ({}): the process may be frozen, or a handler blocks it \

@@ -3,6 +3,7 @@
 use abide_model::limits::RESULT_BYTES_MAX;
 use abide_model::protocol::{Code, RawMessage};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use prost::Message;
 
 /// Type, flags and length.
 const HEAD: usize = 8;
@@ -55,13 +56,25 @@ impl OversizedMessage {
 }
 
 pub(crate) fn encode(message: &RawMessage) -> Bytes {
-    let length = u32::try_from(message.payload.len()).expect("journal entries are smaller than 4 GiB");
-    let mut out = BytesMut::with_capacity(HEAD + message.payload.len());
-    out.put_u16(message.code.0);
-    out.put_u16(0);
-    out.put_u32(length);
+    let mut out = with_head(message.code, message.payload.len());
     out.put_slice(&message.payload);
-    out.freeze()
+    out.into()
+}
+
+/// As [`encode`], without a copy of the payload, which may hold a whole state.
+pub(crate) fn encode_message(code: Code, message: &impl Message) -> Bytes {
+    let mut out = with_head(code, message.encoded_len());
+    message.encode(&mut out).expect("a vector has no size limit");
+    out.into()
+}
+
+/// Returns a header, with room for its payload of `length` bytes.
+fn with_head(code: Code, length: usize) -> Vec<u8> {
+    let mut out = Vec::with_capacity(HEAD + length);
+    out.put_u16(code.0);
+    out.put_u16(0);
+    out.put_u32(u32::try_from(length).expect("journal entries are smaller than 4 GiB"));
+    out
 }
 
 /// Decodes messages from a byte stream.

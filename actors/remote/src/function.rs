@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use abide_model::command::Next;
 use abide_model::error::TOO_LARGE;
-use abide_model::protocol::{Failure, RawMessage};
+use abide_model::protocol::Failure;
 use abide_sdk::host::RemoteFailure;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -109,7 +109,7 @@ impl FunctionLink {
             let slot = self.throttle.admit().await;
             // The request identity expires, so each repetition is signed again.
             let mut headers = exchange.endpoint.signed_headers(&exchange.route.path, exchange.key.as_deref());
-            headers.extend(exchange.headers.clone());
+            exchange.add_headers(&mut headers);
             let path = exchange.route.path.clone();
             match self.invoke(FunctionRequest { method: Method::POST, path, headers, body: body.clone() }).await {
                 Ok(response) => {
@@ -148,7 +148,7 @@ fn omit_state(pieces: &mut [Bytes]) -> Result<(), RemoteFailure> {
         let (start, journal) = frame::split_first(first)?;
         let start = StartMessage::decode(start).ok().filter(|start| !start.state_map.is_empty())?;
         let lazy = StartMessage { state_map: Vec::new(), partial_state: true, ..start };
-        Some([frame::encode(&RawMessage::new(START, &lazy)), journal].concat())
+        Some([frame::encode_message(START, &lazy), journal].concat())
     };
     pieces[0] = pieces.first().and_then(without_state).ok_or_else(|| oversized_request(pieces))?.into();
     Ok(())

@@ -15,7 +15,7 @@ use abide_model::protocol::{
 use abide_model::scope_rule::{self, ScopeRulesRow};
 use abide_model::table::Awaiting;
 
-use crate::endpoint::LaunchedAttempt;
+use crate::endpoint::Endpoint;
 
 /// The completion id of the claims. SDKs count theirs from 1.
 const COMPLETION: u32 = u32::MAX;
@@ -91,13 +91,13 @@ pub(crate) struct PermitGate {
     granted: usize,
     is_requested: bool,
     pub(crate) is_outdated: bool,
-    /// Sends the request to the deployment.
-    pub(crate) launch: Box<dyn FnOnce() -> LaunchedAttempt>,
+    /// The receiver of the request.
+    pub(crate) endpoint: Arc<Endpoint>,
 }
 
 impl PermitGate {
-    pub(crate) fn new(needs: PermitNeeds, launch: impl FnOnce() -> LaunchedAttempt + 'static) -> Self {
-        Self { needs, granted: 0, is_requested: false, is_outdated: false, launch: Box::new(launch) }
+    pub(crate) fn new(needs: PermitNeeds, endpoint: Arc<Endpoint>) -> Self {
+        Self { needs, granted: 0, is_requested: false, is_outdated: false, endpoint }
     }
 
     fn missing(&self) -> Option<&PermitRequest> {

@@ -7,8 +7,8 @@
 //! [`Executable`](abide_sdk::host::Executable) whose attempts are HTTP exchanges. Retries, cancellation and all
 //! other behaviour are shared with native flows.
 //!
-//! Requests and their connections run on the runtime of the calling thread, so a message changes no thread between the
-//! host and the socket.
+//! Connections run on the runtime of the calling thread, and each attempt polls its own request. A message therefore
+//! changes no thread between the host and the socket. With HTTP/2 it passes only the connection's task.
 //!
 //! | file | duty |
 //! |---|---|
@@ -16,12 +16,15 @@
 //! | [`discovery`] | fetches the manifest |
 //! | `service` | its services as executables |
 //! | `attempt` | one attempt, as the host polls it |
+//! | `completions` | the results that it awaits |
 //! | `gate` | the permits that the rules of its scope require |
 //! | `buffered` | messages that wait to share the commit of a later one |
-//! | `turn` | the request and the response of a turn |
-//! | `exchange` | the request and the response of an attempt |
-//! | `outbox`, `inbox` | the request body; received messages that wait for the host |
+//! | `running`, `turn` | the exchange of a flow's attempt; that of a turn |
+//! | `exchange` | a request and its response |
+//! | `timeouts` | the inactivity and abort timeouts |
+//! | `outbox`, `body` | the bodies of the request and of the response |
 //! | `endpoint`, `pool`, `http1`, `http2`, `connect` | connections, and their sharing between attempts |
+//! | `corked`, `quick_acks` | the writes and the TCP acknowledgements of a connection |
 //! | [`function`], `throttle` | requests to AWS Lambda functions, and their concurrency |
 //! | `silent` | the requests that operators see as silent |
 //! | `identity`, `trace` | request signatures; trace context headers |
@@ -29,8 +32,11 @@
 //! | `frame`, `message` | the wire format |
 
 mod attempt;
+mod body;
 mod buffered;
+mod completions;
 mod connect;
+mod corked;
 pub mod discovery;
 mod endpoint;
 mod exchange;
@@ -40,7 +46,6 @@ mod gate;
 mod http1;
 mod http2;
 mod identity;
-mod inbox;
 mod manifest;
 mod message;
 mod outbox;
@@ -48,11 +53,13 @@ mod pin;
 mod pool;
 mod quick_acks;
 pub mod reach;
+mod running;
 mod service;
 mod silent;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod timeouts;
 mod trace;
 mod turn;
 

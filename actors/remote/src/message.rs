@@ -21,8 +21,9 @@ pub(crate) struct StartMessage {
     /// The invocation id, plus the token for its awakeable ids.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) id: Bytes,
-    #[prost(string, tag = "2")]
-    pub(crate) debug_id: String,
+    /// The id as text. It shares its bytes with a header of the request.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) debug_id: Bytes,
     /// The number of journal entries that follow.
     #[prost(uint32, tag = "3")]
     pub(crate) known_entries: u32,

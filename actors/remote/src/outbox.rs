@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http_body::Frame;
 use tokio::time::Instant;
 
@@ -43,18 +43,43 @@ struct QueueState {
     waker: Option<Waker>,
 }
 
-#[derive(Clone)]
 enum Piece {
     Loaded(Bytes),
-    /// Read from the store each time it is sent.
-    Stored(Arc<dyn Fn() -> Option<Bytes> + Send + Sync>),
+    /// About `len` bytes, which are read from the store each time they are sent.
+    Stored {
+        len: usize,
+        read: Box<dyn Fn() -> Option<Bytes> + Send + Sync>,
+    },
+}
+
+impl Piece {
+    fn len(&self) -> usize {
+        match self {
+            Self::Loaded(bytes) => bytes.len(),
+            Self::Stored { len, .. } => *len,
+        }
+    }
+
+    fn load(&self) -> Option<Bytes> {
+        match self {
+            Self::Loaded(bytes) => Some(bytes.clone()),
+            Self::Stored { read, .. } => read(),
+        }
+    }
+}
+
+/// The next bytes of a request.
+pub(crate) struct RequestChunk {
+    /// Empty if only the end is left.
+    pub(crate) bytes: Bytes,
+    pub(crate) is_last: bool,
 }
 
 impl fmt::Debug for Piece {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Loaded(bytes) => bytes.fmt(f),
-            Self::Stored(_) => f.write_str("Stored"),
+            Self::Stored { .. } => f.write_str("Stored"),
         }
     }
 }
@@ -67,19 +92,19 @@ impl RequestQueue {
     /// Queues bytes that complete the journal up to index `seen`. Does nothing after
     /// [`RequestQueue::close`].
     pub(crate) fn push(&self, bytes: Bytes, seen: u32) {
-        self.push_piece(bytes.len(), Piece::Loaded(bytes), seen);
+        self.push_piece(Piece::Loaded(bytes), seen);
     }
 
     /// As [`RequestQueue::push`], for about `len` bytes that `read` loads when the connection is ready for them. If
     /// `read` fails, the body ends early, which fails the attempt.
     pub(crate) fn push_stored(&self, len: usize, read: impl Fn() -> Option<Bytes> + Send + Sync + 'static, seen: u32) {
-        self.push_piece(len, Piece::Stored(Arc::new(read)), seen);
+        self.push_piece(Piece::Stored { len, read: Box::new(read) }, seen);
     }
 
-    fn push_piece(&self, len: usize, piece: Piece, seen: u32) {
+    fn push_piece(&self, piece: Piece, seen: u32) {
         let mut inner = self.inner();
         if !inner.closed {
-            inner.bytes += len;
+            inner.bytes += piece.len();
             inner.frames.push_back((piece, seen));
             inner.wake();
         }
@@ -95,6 +120,27 @@ impl RequestQueue {
 
     pub(crate) fn is_closed(&self) -> bool {
         self.inner().closed
+    }
+
+    /// Drops the pieces that no connection has taken.
+    pub(crate) fn discard_unsent(&self) {
+        self.inner().discard_unsent();
+    }
+
+    pub(crate) fn has_unsent(&self) -> bool {
+        self.inner().next().is_some()
+    }
+
+    pub(crate) fn is_fully_sent(&self) -> bool {
+        self.inner().is_fully_sent()
+    }
+
+    /// Takes the next bytes or the end, and counts them as sent. Unlike a [`RequestQueue::body`], it wakes no task.
+    pub(crate) fn take(&self) -> Option<RequestChunk> {
+        let mut inner = self.inner();
+        let bytes = inner.take();
+        let is_last = inner.is_fully_sent();
+        (bytes.is_some() || is_last).then(|| RequestChunk { bytes: bytes.unwrap_or_default(), is_last })
     }
 
     /// Records that the response has begun, so nothing will be resent.
@@ -141,17 +187,48 @@ impl RequestQueue {
 }
 
 impl QueueState {
-    /// Appends the next pieces to `first` while they fit into one frame, and counts them as given.
-    fn join_following(&mut self, first: Bytes) -> Bytes {
-        let mut rest = BytesMut::new();
-        while let Some((Piece::Loaded(bytes), seen)) = self.frames.get(self.sent - self.dropped)
-            && first.len() + rest.len() + bytes.len() <= JOINED_BYTES_MAX
-        {
-            rest.extend_from_slice(bytes);
-            self.sent += 1;
-            self.seen = *seen;
+    /// Takes the next piece, and the following ones that fit into the same frame.
+    fn take(&mut self) -> Option<Bytes> {
+        let mut bytes = self.take_piece()?;
+        if let Some(second) = self.take_piece_after(bytes.len()) {
+            let mut joined = [&bytes[..], &second[..]].concat();
+            while let Some(piece) = self.take_piece_after(joined.len()) {
+                joined.extend_from_slice(&piece);
+            }
+            bytes = joined.into();
         }
-        if rest.is_empty() { first } else { [&first[..], &rest[..]].concat().into() }
+
+        self.sent_at = Some(Instant::now());
+        self.forget();
+        Some(bytes)
+    }
+
+    /// Takes the next piece if it fits into a frame that already has `joined` bytes.
+    fn take_piece_after(&mut self, joined: usize) -> Option<Bytes> {
+        let (piece, _) = self.next()?;
+        if joined + piece.len() <= JOINED_BYTES_MAX { self.take_piece() } else { None }
+    }
+
+    /// Ends the body instead if the piece cannot be read.
+    fn take_piece(&mut self) -> Option<Bytes> {
+        let (piece, seen) = self.next()?;
+        let seen = *seen;
+        let Some(bytes) = piece.load() else {
+            self.discard_unsent();
+            self.closed = true;
+            return None;
+        };
+        self.sent += 1;
+        self.seen = seen;
+        Some(bytes)
+    }
+
+    fn next(&self) -> Option<&(Piece, u32)> {
+        self.frames.get(self.sent - self.dropped)
+    }
+
+    fn discard_unsent(&mut self) {
+        self.frames.truncate(self.sent - self.dropped);
     }
 
     fn is_fully_sent(&self) -> bool {
@@ -175,6 +252,7 @@ impl QueueState {
     }
 }
 
+/// The outbox as the body of a request over HTTP/1.1 or to a function.
 #[derive(Debug)]
 pub(crate) struct OutboxStream {
     outbox: RequestQueue,
@@ -190,21 +268,7 @@ impl http_body::Body for OutboxStream {
         if self.number != inner.bodies {
             return Poll::Ready(None);
         }
-        let next = inner.sent - inner.dropped;
-        if let Some((piece, seen)) = inner.frames.get(next).cloned() {
-            let bytes = match piece {
-                Piece::Loaded(bytes) => Some(bytes),
-                Piece::Stored(read) => read(),
-            };
-            let Some(bytes) = bytes else {
-                inner.closed = true;
-                return Poll::Ready(None);
-            };
-            inner.sent += 1;
-            inner.sent_at = Some(Instant::now());
-            inner.seen = seen;
-            let bytes = inner.join_following(bytes);
-            inner.forget();
+        if let Some(bytes) = inner.take() {
             return Poll::Ready(Some(Ok(Frame::data(bytes))));
         }
         if inner.closed {
@@ -216,7 +280,7 @@ impl http_body::Body for OutboxStream {
 
     /// Lets the last piece carry the end of the stream, which saves a frame.
     fn is_end_stream(&self) -> bool {
-        self.outbox.inner().is_fully_sent()
+        self.outbox.is_fully_sent()
     }
 }
 
@@ -246,6 +310,19 @@ mod tests {
         outbox.push_stored(5, || None, 2);
         outbox.push(Bytes::from_static(b"later"), 3);
         assert_eq!((read(&mut outbox.body()).as_str(), outbox.seen()), ("input.", 1));
+    }
+
+    #[test]
+    fn stored_pieces_of_a_long_journal_share_frames() {
+        let outbox = RequestQueue::default();
+        for seen in 1..=1_024 {
+            outbox.push_stored(512, || Some(Bytes::from(vec![0; 512])), seen);
+        }
+
+        let sizes: Vec<_> = std::iter::from_fn(|| outbox.take()).map(|chunk| chunk.bytes.len()).collect();
+
+        assert_eq!(sizes, [JOINED_BYTES_MAX; 32]);
+        assert_eq!(outbox.seen(), 1_024);
     }
 
     #[test]

@@ -65,7 +65,7 @@ impl DeploymentConnection {
     fn is_usable(&self) -> bool {
         let is_alive = match self.negotiated.get() {
             None => true,
-            Some(Negotiated::Http2(link)) => !link.sender.is_closed(),
+            Some(Negotiated::Http2(link)) => !link.is_closed(),
             Some(Negotiated::Http1 | Negotiated::Failed(_)) => false,
         };
         let idle = || self.idle_since.lock().unwrap_or_else(PoisonError::into_inner).elapsed() > IDLE_TIME;

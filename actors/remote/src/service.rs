@@ -1,12 +1,12 @@
 //! Services of a deployment as executables.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use abide_model::command::Access;
 use abide_model::id::InvocationId;
 use abide_model::protocol::scope::{self, Scope};
-use abide_model::protocol::{Code, Input, RawMessage};
+use abide_model::protocol::{Code, Input};
 use abide_model::restart::RestartOrigin;
 use abide_model::scope_rule;
 use abide_model::table::JournalRow;
@@ -14,7 +14,7 @@ use abide_model::trace::TraceParent;
 use abide_sdk::host::{AttemptStart, Executable, Execution, Instance, Remote, StoredJournal, TurnResponse};
 use abide_sdk::service::{Fields, Kind, ServiceDescriptor, StateError};
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, header};
+use http::{HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::attempt::{FUTURES, HandlerRights, RemoteAttempt};
@@ -22,12 +22,12 @@ use crate::endpoint::{Endpoint, LaunchedAttempt};
 use crate::exchange::{Exchange, HandlerRoute};
 use crate::function::COLD_START_TIME;
 use crate::gate::PermitGate;
-use crate::inbox::InboxSender;
 use crate::manifest::{AttemptSettings, Defaults, EagerState, Manifest, PROTOCOL_MAX, ProtocolMode};
 use crate::message::{START, StartMessage, StateEntry, for_protocol};
 use crate::outbox::RequestQueue;
 use crate::pin::{ProtocolPin, SEEDED};
-use crate::{PROTOCOL_MIN, frame, inbox, trace, turn};
+use crate::running::RunningExchange;
+use crate::{PROTOCOL_MIN, frame, trace, turn};
 
 const INVOCATION_ID: HeaderName = HeaderName::from_static("x-restate-invocation-id");
 const SERVICE_KEY: HeaderName = HeaderName::from_static("x-restate-service-key");
@@ -137,25 +137,24 @@ impl Remote for RemoteService {
         let weight = start.weight.clone();
         let protocol = self.protocol;
         let end = JournalEnd { entries, appended_at: stored.read(entries.saturating_sub(1))?.appended_at };
-        let PreparedAttempt { mut attempt, exchange, events } = self.prepare(start, end, handler, span);
+        let mut attempt = self.prepare(start, end, handler, span);
         let encode = move |entry: JournalRow| weight.hold(frame::encode(&for_protocol(entry.message(), protocol)));
         for index in (0..entries).skip(loaded) {
             let entry = stored.read(index)?;
             attempt.replayed(index, &entry.message());
             if entry.payload.len() <= StoredJournal::KEPT_BYTES_MAX {
-                exchange.outbox.push(encode(entry), index + 1);
+                attempt.outbox.push(encode(entry), index + 1);
             } else {
                 let stored = stored.clone();
                 let encode = encode.clone();
-                exchange.outbox.push_stored(
+                attempt.outbox.push_stored(
                     entry.payload.len(),
                     move || stored.read(index).ok().map(&encode),
                     index + 1,
                 );
             }
         }
-        self.launch(&mut attempt, exchange, events);
-        Ok(Box::new(attempt))
+        Ok(self.launch(attempt, handler))
     }
 
     fn turn(&self, mut start: AttemptStart, handler: usize, span: Option<TraceParent>) -> TurnResponse {
@@ -164,13 +163,6 @@ impl Remote for RemoteService {
         let end = JournalEnd::of(&start.journal);
         Box::pin(turn::run(self.exchange(&mut start, end, handler, span, settings)))
     }
-}
-
-/// An attempt whose request is not sent yet.
-struct PreparedAttempt {
-    attempt: RemoteAttempt,
-    exchange: Exchange,
-    events: InboxSender,
 }
 
 /// The length of a journal and the log time of its last entry.
@@ -202,38 +194,30 @@ impl RemoteService {
             return pinned.begin_loaded(start, handler, span);
         }
         let end = JournalEnd::of(&start.journal);
-        let PreparedAttempt { mut attempt, exchange, events } = self.prepare(start, end, handler, span);
-        self.launch(&mut attempt, exchange, events);
+        self.launch(self.prepare(start, end, handler, span), handler)
+    }
+
+    /// Takes an attempt whose outbox has the whole journal. Its first poll with all permits sends the request.
+    fn launch(&self, mut attempt: RemoteAttempt<RunningExchange>, handler: usize) -> Box<dyn Execution> {
+        if !self.is_open || self.attempt_settings[handler].inactivity.is_zero() {
+            attempt.outbox.close();
+        }
+        if attempt.gate.is_none() {
+            attempt.launched = Some(LaunchedAttempt::new(&self.endpoint));
+        }
         Box::new(attempt)
     }
 
-    /// Sends the request of an exchange whose outbox has the whole journal, once the attempt has its permits.
-    fn launch(&self, attempt: &mut RemoteAttempt, mut exchange: Exchange, events: InboxSender) {
-        if !self.is_open || exchange.settings.inactivity.is_zero() {
-            exchange.outbox.close();
-        }
-        let permits = exchange.permits.take();
-        let send = move || {
-            let launched = LaunchedAttempt::new(&exchange.endpoint);
-            tokio::spawn(exchange.run(events));
-            launched
-        };
-        match permits {
-            Some(needs) => attempt.gate = Some(Box::new(PermitGate::new(*needs, send))),
-            None => attempt.launched = Some(send()),
-        }
-    }
-
-    /// Creates an attempt and its exchange, with the loaded entries in the outbox.
+    /// Creates an attempt, with the loaded entries in its outbox.
     fn prepare(
         &self,
         mut start: AttemptStart,
         end: JournalEnd,
         handler: usize,
         span: Option<TraceParent>,
-    ) -> PreparedAttempt {
-        let exchange = self.exchange(&mut start, end, handler, span, self.attempt_settings[handler].clone());
-        let (events, received) = inbox::channel();
+    ) -> RemoteAttempt<RunningExchange> {
+        let mut exchange = self.exchange(&mut start, end, handler, span, self.attempt_settings[handler].clone());
+        let gate = exchange.permits.take().map(|needs| Box::new(PermitGate::new(*needs, Arc::clone(&self.endpoint))));
         let kind = self.descriptor.kind;
         let access = self.descriptor.handlers[handler].access;
         let rights = HandlerRights {
@@ -241,16 +225,13 @@ impl RemoteService {
             change: kind.is_keyed() && access != Access::Shared,
             promises: kind == Kind::Workflow,
         };
-        let mut attempt = RemoteAttempt::new(
-            exchange.outbox.clone(),
-            received,
-            self.protocol,
-            rights,
-            self.hold_time,
-            &start.journal,
-        );
+
+        let outbox = exchange.outbox.clone();
+        let exchange = RunningExchange::new(exchange);
+        let mut attempt = RemoteAttempt::new(outbox, exchange, self.protocol, rights, self.hold_time, &start.journal);
         attempt.pin = Some(ProtocolPin { protocol: self.protocol, edition: self.edition });
-        PreparedAttempt { attempt, exchange, events }
+        attempt.gate = gate;
+        attempt
     }
 
     fn exchange(
@@ -265,16 +246,25 @@ impl RemoteService {
         let input: Input = input.and_then(|input| input.decode().ok()).unwrap_or_default();
         let scope = take_scope(start, &input);
         let permits = scope.as_ref().and_then(|scope| self.endpoint.rules().needs(scope, limit_key(&input)));
-        let outbox = RequestQueue::default();
-        let mut headers = headers(start, &self.content_type);
+
+        let id_text = Bytes::from(start.id.to_string());
+        let mut headers = headers(id_text.clone(), start.key.as_deref());
         trace::forward(&input.headers, span, &mut headers);
-        write(start, end, &input, scope, self.protocol, &settings.state, &outbox);
+
+        let outbox = RequestQueue::default();
+        let message = start_message(start, id_text, end, &input, scope, self.protocol, &settings.state);
+        outbox.push(start.weight.hold(frame::encode_message(START, &message)), 0);
+        for (index, entry) in (1..).zip(&start.journal) {
+            outbox.push(start.weight.hold(frame::encode(&for_protocol(entry.message(), self.protocol))), index);
+        }
+
         let endpoint = Arc::clone(&self.endpoint);
         Exchange {
             endpoint,
             route: Arc::clone(&self.routes[handler]),
             id: start.id,
             key: start.key.take(),
+            content_type: self.content_type.clone(),
             headers,
             outbox,
             settings,
@@ -301,40 +291,37 @@ fn limit_key(input: &Input) -> Option<&str> {
 
 fn route(service: &str, handler: &str) -> Arc<HandlerRoute> {
     let path = format!("/invoke/{}/{}", utf8_percent_encode(service, SEGMENT), utf8_percent_encode(handler, SEGMENT));
-    Arc::new(HandlerRoute { service: service.to_owned(), handler: handler.to_owned(), path })
+    Arc::new(HandlerRoute { service: service.to_owned(), handler: handler.to_owned(), path, uri: OnceLock::new() })
 }
 
-fn header_value(text: String) -> HeaderValue {
-    HeaderValue::try_from(text).expect("content types, ids and encoded keys are visible ASCII")
+fn header_value(text: impl Into<Bytes>) -> HeaderValue {
+    HeaderValue::from_maybe_shared(text.into()).expect("content types, ids and encoded keys are visible ASCII")
 }
 
-fn headers(start: &AttemptStart, content_type: &HeaderValue) -> HeaderMap {
-    let mut headers = HeaderMap::new();
-    headers.insert(header::CONTENT_TYPE, content_type.clone());
-    headers.insert(header::ACCEPT, content_type.clone());
-    headers.insert(INVOCATION_ID, header_value(start.id.to_string()));
-    if let Some(key) = start.key.as_deref().filter(|key| key.len() <= KEY_HEADER_MAX) {
-        headers.insert(SERVICE_KEY, header_value(utf8_percent_encode(key, SEGMENT).to_string()));
+fn headers(id_text: Bytes, key: Option<&str>) -> Vec<(HeaderName, HeaderValue)> {
+    let mut headers = vec![(INVOCATION_ID, header_value(id_text))];
+    if let Some(key) = key.filter(|key| key.len() <= KEY_HEADER_MAX) {
+        headers.push((SERVICE_KEY, header_value(utf8_percent_encode(key, SEGMENT).to_string())));
     }
     headers
 }
 
-/// Queues the start message and the journal.
-fn write(
+/// `id_text` is the text of `start.id`.
+fn start_message(
     start: &AttemptStart,
+    id_text: Bytes,
     end: JournalEnd,
     input: &Input,
     scope: Option<String>,
     protocol: u32,
     eager: &EagerState,
-    outbox: &RequestQueue,
-) {
+) -> StartMessage {
     let id = abide_model::import::handler_id(start.id, &input.headers);
     let bytes = id.to_bytes();
     let state = |(key, value): (&String, &Bytes)| StateEntry { key: key.clone().into(), value: value.clone() };
-    let message = StartMessage {
+    StartMessage {
         id: [&bytes[..], &input.awakeable_token[..]].concat().into(),
-        debug_id: id.to_string(),
+        debug_id: if id == start.id { id_text } else { id.to_string().into() },
         known_entries: end.entries,
         state_map: match eager {
             EagerState::All => start.fields.iter().map(state).collect(),
@@ -350,10 +337,6 @@ fn write(
         limit_key: scope.as_ref().filter(|_| protocol >= FUTURES).and_then(|_| limit_key(input)).map(str::to_owned),
         scope: scope.filter(|_| protocol >= FUTURES),
         idempotency_key: start.idempotency_key.clone().filter(|_| protocol >= FUTURES),
-    };
-    outbox.push(start.weight.hold(frame::encode(&RawMessage::new(START, &message))), 0);
-    for (index, entry) in (1..).zip(&start.journal) {
-        outbox.push(start.weight.hold(frame::encode(&for_protocol(entry.message(), protocol))), index);
     }
 }
 
@@ -374,6 +357,8 @@ fn seed(id: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use abide_model::protocol::RawMessage;
+
     use super::*;
 
     #[test]

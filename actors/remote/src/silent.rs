@@ -63,10 +63,10 @@ pub(crate) struct SilentRequests {
 
 impl SilentRequests {
     /// Lists `request` until the guard is dropped.
-    pub(crate) fn add(&self, request: SilentRequest) -> SilenceGuard<'_> {
+    pub(crate) fn add(self: &Arc<Self>, request: SilentRequest) -> SilenceGuard {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         self.lock().insert(number, request);
-        SilenceGuard { list: self, number }
+        SilenceGuard { list: Arc::clone(self), number }
     }
 
     pub(crate) fn handlers(&self) -> Vec<SilentHandler> {
@@ -86,12 +86,12 @@ impl SilentRequests {
     }
 }
 
-pub(crate) struct SilenceGuard<'a> {
-    list: &'a SilentRequests,
+pub(crate) struct SilenceGuard {
+    list: Arc<SilentRequests>,
     number: u64,
 }
 
-impl Drop for SilenceGuard<'_> {
+impl Drop for SilenceGuard {
     fn drop(&mut self) {
         self.list.lock().remove(&self.number);
     }

@@ -3,6 +3,8 @@
 //! The request ends after the input, so it takes one write. The caller polls the response itself, without a task or a
 //! queue.
 
+use std::future::poll_fn;
+
 use abide_model::command::Next;
 use abide_model::error::TOO_LARGE;
 use abide_model::limits::TURN_BYTES_MAX;
@@ -24,7 +26,12 @@ pub(crate) async fn run(exchange: Exchange) -> Result<Vec<RawMessage>, RemoteFai
     let mut messages = Vec::new();
     let mut bytes = 0;
     let ended = loop {
-        let message = exchange.next(&mut response).await?.message;
+        let next = poll_fn(|cx| {
+            // The response can begin before a large state is sent.
+            response.flush_request(cx);
+            exchange.poll_next(&mut response, cx)
+        });
+        let message = next.await?.message;
         bytes += size_of::<RawMessage>() + message.payload.len();
         if bytes > RESPONSE_BYTES_MAX {
             let text = format!("the reads, changes and messages of the turn have more than {RESPONSE_BYTES_MAX} bytes");

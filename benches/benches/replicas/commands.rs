@@ -5,12 +5,15 @@ use abide_model::command::{
 };
 use abide_model::id::{InvocationId, Millis, PartitionKey};
 use abide_model::protocol::{
-    Code, End, Output, OutputResult, PlainCommand, ProposeRunCompletion, RawMessage, RunResult, Value,
+    Code, End, Header, Output, OutputResult, PlainCommand, ProposeRunCompletion, RawMessage, RunResult, Value,
 };
 use bytes::Bytes;
 
 const TERM: u64 = 1;
 const ACTIVATION: u64 = (TERM << 40) | 1;
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+const HEADERS: [(&str, &str); 3] =
+    [("content-type", "application/json"), ("user-agent", "bench"), ("x-restate-ingress-path", "/Flow/three")];
 
 /// Returns a pseudo-random invocation id with the partition key `key`.
 pub(crate) fn id(key: PartitionKey, number: u64) -> InvocationId {
@@ -60,7 +63,15 @@ pub(crate) fn turn(object: u64, before: u64, number: u64) -> Command {
     Command { request: number, body: Some(Body::Turn(turn)) }
 }
 
-fn invoke(id: InvocationId) -> Command {
+/// The place where a flow's code runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Runner {
+    Native,
+    /// A deployment receives the headers of a request, and its flows keep their journals for a day.
+    Deployment,
+}
+
+fn invoke(id: InvocationId, runner: Runner) -> Command {
     let target = Target {
         service: "Flow".into(),
         handler: "three".into(),
@@ -69,7 +80,12 @@ fn invoke(id: InvocationId) -> Command {
         form: Form::Flow as i32,
         ..Target::default()
     };
-    let invoke = Invoke { id: bytes(id), target: Some(target), input: Bytes::from_static(b"1"), ..Invoke::default() };
+    let input = Bytes::from_static(b"1");
+    let mut invoke = Invoke { id: bytes(id), target: Some(target), input, ..Invoke::default() };
+    if runner == Runner::Deployment {
+        invoke.headers = HEADERS.map(|(key, value)| Header { key: key.into(), value: value.into() }).into();
+        invoke.journal_retention_ms = DAY_MS;
+    }
     Command { request: 1, body: Some(Body::Invoke(Box::new(invoke))) }
 }
 
@@ -104,10 +120,10 @@ fn end() -> [FlowMessage; 2] {
 
 /// Builds the four rounds of a three-step flow, as the host records them. Each step result is recorded together with
 /// the start of the next step.
-pub(crate) fn three_steps(id: InvocationId, incarnation: u64) -> Vec<Command> {
+pub(crate) fn three_steps(id: InvocationId, incarnation: u64, runner: Runner) -> Vec<Command> {
     let [output, end] = end();
     vec![
-        invoke(id),
+        invoke(id, runner),
         append(id, incarnation, 1, vec![run(1), ran(1), run(2)]),
         append(id, incarnation, 4, vec![ran(2), run(3)]),
         append(id, incarnation, 6, vec![ran(3), output, end]),

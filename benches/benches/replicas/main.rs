@@ -23,6 +23,8 @@ use bytes::Bytes;
 use clap::Parser;
 use prost::Message as _;
 
+use commands::Runner;
+
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -179,11 +181,11 @@ impl Group {
     }
 }
 
-fn flows() -> impl FnMut() -> Vec<Command> {
+fn flows(runner: Runner) -> impl FnMut() -> Vec<Command> {
     let mut number = 0;
     move || {
         number += 1;
-        commands::three_steps(commands::id(PartitionKey(number), number), number)
+        commands::three_steps(commands::id(PartitionKey(number), number), number, runner)
     }
 }
 
@@ -201,9 +203,11 @@ fn turns() -> impl FnMut() -> Vec<Command> {
 fn main() {
     let args = Args::parse();
     for replicas in [1, 3] {
-        for (name, mut make) in
-            [("flow", Box::new(flows()) as Box<dyn FnMut() -> Vec<Command>>), ("turn", Box::new(turns()))]
-        {
+        for (name, mut make) in [
+            ("flow", Box::new(flows(Runner::Native)) as Box<dyn FnMut() -> Vec<Command>>),
+            ("deployment", Box::new(flows(Runner::Deployment))),
+            ("turn", Box::new(turns())),
+        ] {
             if args.replicas.is_some_and(|only| only != replicas)
                 || args.only.as_ref().is_some_and(|only| !name.contains(only))
             {

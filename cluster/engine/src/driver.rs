@@ -552,6 +552,7 @@ impl Driver {
             previous = Some(id);
             self.replicas.mark_clean(id);
             self.drain(id)?;
+            self.prevent_elections()?;
         }
         // Followers write at the same time as this node.
         self.peers.flush();
@@ -566,20 +567,41 @@ impl Driver {
     /// Waits up to `timeout` for the batch in flight, and advances its partitions once it is written.
     fn finish_write(&mut self, timeout: Duration) -> Result<(), Fatal> {
         let Some(written) = self.disk.wait(timeout)? else { return Ok(()) };
-        self.replicas.on_written(&written, &mut self.disk)?;
+        self.replicas.retry_fetches(&mut self.disk)?;
+        for &id in &written.partitions {
+            self.replicas.on_written(id)?;
+            self.prevent_elections()?;
+        }
         let mut previous = None;
         while let Some(id) = self.replicas.next_dirty(previous) {
             previous = Some(id);
-            // Only finished outputs leave now. A further write waits for the next pass.
-            while let Some(output) = self.replicas.take_output(id) {
-                self.on_output(id, output)?;
-            }
+            self.take_outputs(id)?;
         }
         if written.was_long {
             // Hand over before further proposals wait for this disk.
             self.check_disk()?;
         }
         self.peers.flush();
+        Ok(())
+    }
+
+    /// Sends heartbeats during a long pass. The compression of one large entry can take several ticks, and every
+    /// partition may have such an entry.
+    fn prevent_elections(&mut self) -> Result<(), Fatal> {
+        if self.due.take_extra_heartbeat() {
+            for id in self.replicas.send_heartbeats()? {
+                self.take_outputs(id)?;
+            }
+            self.peers.flush();
+        }
+        Ok(())
+    }
+
+    /// Handles a replica's finished outputs. A further write waits for the next pass.
+    fn take_outputs(&mut self, id: PartitionId) -> Result<(), Fatal> {
+        while let Some(output) = self.replicas.take_output(id) {
+            self.on_output(id, output)?;
+        }
         Ok(())
     }
 

@@ -460,7 +460,7 @@ impl Engine {
     ) -> Result<(InvocationId, Pending), EngineError> {
         let Prepared { id, partition, invoke, form, handler, held } = prepared;
         if let Some(refusal) = held {
-            return Ok((id, self.0.authorizer.call_held(id, invoke, *refusal)));
+            return Ok((id, self.0.authorizer.call_held(id, *invoke, *refusal)));
         }
         let turn = invoke.target.as_ref().filter(|_| form == Form::Turn);
         let activity = self.0.router.driver().activity();
@@ -469,7 +469,7 @@ impl Engine {
             _ if Authorizer::intercepts(form, &invoke) => {
                 self.0.authorizer.call(partition, form, invoke, handler, submission)?
             }
-            Some(freshness) => self.0.router.invoke_read(partition, form, invoke, freshness)?,
+            Some(freshness) => self.0.router.invoke_read(partition, form, *invoke, freshness)?,
             None => self.0.router.invoke_with(partition, form, invoke, submission)?,
         };
         Ok((id, receiver.counted(self.0.router.callers().enter(form), timer)))
@@ -536,7 +536,7 @@ impl Engine {
                 argument::wait_for_code(&mut invoke);
             }
         }
-        let accepted = self.0.router.route_send(partition, invoke).await.map_err(refused)?;
+        let accepted = self.0.router.route_send(partition, *invoke).await.map_err(refused)?;
         if let Some(send) = repeatable.filter(|_| accepted.known) {
             Box::pin(self.0.authorizer.check_joined(&send)).await.map_err(|refusal| refused(refusal.after_write()))?;
         }
@@ -552,9 +552,9 @@ impl Engine {
         let Prepared { partition, invoke, handler, .. } = self.prepare_watch(request)?;
         let (code, _) = &handler;
         if code.remote().is_some() {
-            return self.0.watches.subscribe_to_deployment(partition, invoke, handler);
+            return self.0.watches.subscribe_to_deployment(partition, *invoke, handler);
         }
-        self.0.watches.subscribe(partition, invoke)
+        self.0.watches.subscribe(partition, *invoke)
     }
 
     /// Makes the caller a member of a handler with the option `presence`, and returns once the room lists it.
@@ -571,7 +571,7 @@ impl Engine {
                 format!("`{}/{}` lacks the option `presence`, so it has no members", descriptor.name, handler.name);
             return Err(EngineError::invalid(reason).into());
         }
-        self.0.presence.join(partition, invoke, member).await
+        self.0.presence.join(partition, *invoke, member).await
     }
 
     fn prepare_watch(&self, request: InvokeRequest) -> Result<Prepared, EngineError> {
@@ -830,7 +830,10 @@ impl Engine {
         let form = described.form;
         request.home = self.0.router.host().locality().near_node(&request, &options, random::u64);
         let admitted = admit(&*executable, index, &options, request, self.0.retention, self.clock(), random::u128);
-        let (id, mut invoke) = admitted.map_err(|error| EngineError::invalid(error.to_string()))?;
+        let (id, mut invoke) = match admitted {
+            Ok((id, invoke)) => (id, Box::new(invoke)),
+            Err(error) => return Err(EngineError::invalid(error.to_string())),
+        };
         RequestStage::Received { is_send: one_way }.log(id, invoke.target.as_ref());
         authorize::check_claims(&invoke.headers)?;
         let rules = self.0.router.host().cluster_rules();
@@ -926,7 +929,8 @@ enum DecodingThread {
 struct Prepared {
     id: InvocationId,
     partition: PartitionId,
-    invoke: Invoke,
+    /// The same box reaches the log, so the request is not copied on its way.
+    invoke: Box<Invoke>,
     form: Form,
     handler: ResolvedHandler,
     /// The refusal of a hold. The call may only receive a stored result.

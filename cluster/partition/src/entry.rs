@@ -12,6 +12,8 @@
 
 use abide_model::codec::{self, CodecError};
 use abide_model::command::Entry;
+use abide_model::level::COMPRESSED_LARGE_ENTRIES;
+use abide_model::limits::{COMMAND_BYTES_MAX, ENTRY_BYTES_SOFT_MAX};
 use bytes::Bytes;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
@@ -21,8 +23,11 @@ const COMPRESSED_LEVEL_MIN: u8 = 14;
 const MARKER: u8 = 0;
 /// Bytes from which a command is worth compressing. The cost of smaller ones is CPU time, not bytes.
 const LARGE_COMMAND_BYTES_MIN: usize = 1 << 10;
-/// Bytes above which an entry stays plain, because its compression would delay the driver's other work.
-const PLAIN_BYTES_MAX: usize = 1 << 20;
+/// Bytes of the largest entry: one command, those batched before it, and their framing. It bounds the memory that a
+/// damaged length can claim.
+const PLAIN_BYTES_MAX: usize = COMMAND_BYTES_MAX + 2 * ENTRY_BYTES_SOFT_MAX;
+/// That limit below the level [`COMPRESSED_LARGE_ENTRIES`].
+const EARLIER_PLAIN_BYTES_MAX: usize = 1 << 20;
 /// The field number of [`Entry::commands`].
 const COMMANDS_TAG: u32 = 2;
 const WHAT: &str = "a log entry";
@@ -43,16 +48,19 @@ impl<'a> CompressedEntry<'a> {
 
 /// Compresses an entry that consists mostly of large commands. `lengths` are those of its commands.
 pub(crate) fn compress(plain: &[u8], lengths: &[usize]) -> Option<Vec<u8>> {
-    if !(LARGE_COMMAND_BYTES_MIN..=PLAIN_BYTES_MAX).contains(&plain.len()) {
+    let level = *plain.first()?;
+    debug_assert!(level >= codec::FLOOR, "only new entries are compressed");
+    let bytes_max = if level >= COMPRESSED_LARGE_ENTRIES { PLAIN_BYTES_MAX } else { EARLIER_PLAIN_BYTES_MAX };
+    if !(LARGE_COMMAND_BYTES_MIN..=bytes_max).contains(&plain.len()) {
         return None;
     }
-    debug_assert!(plain[0] >= codec::FLOOR, "only new entries are compressed");
+
     let large_bytes: usize = lengths.iter().filter(|length| **length >= LARGE_COMMAND_BYTES_MIN).sum();
     if large_bytes < plain.len() / 2 {
         return None;
     }
     let len = u32::try_from(plain.len()).ok()?.to_be_bytes();
-    abide_storage::compress(&[&[plain[0], MARKER][..], &len].concat(), plain)
+    abide_storage::compress(&[&[level, MARKER][..], &len].concat(), plain)
 }
 
 /// Returns the length of an entry before its compression.
@@ -106,7 +114,38 @@ mod tests {
         let is_compressed = |level, lengths: &[usize]| compress(&plain(level, lengths), lengths).is_some();
         assert!(is_compressed(codec::FLOOR, &[200, 2_000, 200]));
         assert!(!is_compressed(codec::FLOOR, &[[200; 100].as_slice(), &[2_000]].concat()));
-        assert!(!is_compressed(codec::FLOOR, &[PLAIN_BYTES_MAX]));
+    }
+
+    #[test]
+    fn large_entry_during_an_upgrade_stays_plain() {
+        let lengths = [EARLIER_PLAIN_BYTES_MAX];
+        assert_eq!(compress(&plain(codec::FLOOR, &lengths), &lengths), None);
+    }
+
+    #[test]
+    fn largest_entry_is_compressed_and_decodes() {
+        let lengths = [ENTRY_BYTES_SOFT_MAX, COMMAND_BYTES_MAX];
+        let plain = plain(COMPRESSED_LARGE_ENTRIES, &lengths);
+        let data = Bytes::from(compress(&plain, &lengths).unwrap());
+        assert_eq!(plain_len(&data), plain.len());
+        assert_eq!(decode_entry(&data).unwrap().commands.len(), 2);
+    }
+
+    /// The first change of a field in a flow records its old value and its new one.
+    #[test]
+    fn field_ten_times_as_large_takes_at_most_fifteen_times_the_bytes() {
+        let stored_bytes = |lines: u64, copies: usize| {
+            let line = |number: u64| format!(r#"{{"sku":"{:016x}"}},"#, number.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            let input = String::from_iter((0..lines).map(line)).repeat(copies);
+            let lengths = [input.len()];
+            let invoke = Box::new(Invoke { input: input.into(), ..Invoke::default() });
+            let entry = Entry { commands: vec![Command::new(Body::Invoke(invoke))], ..Entry::default() };
+            let plain = codec::encode_as(COMPRESSED_LARGE_ENTRIES, &entry);
+            compress(&plain, &lengths).map_or(plain.len(), |data| data.len())
+        };
+        for copies in [1, 2] {
+            assert!(stored_bytes(40_000, copies) <= 15 * stored_bytes(4_000, copies), "{copies} copies");
+        }
     }
 
     #[test]

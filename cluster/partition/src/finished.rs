@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use abide_machine::Transition;
+use abide_model::codec;
 use abide_model::command::{Form, Outcome, OutcomeKind};
 use abide_model::effect::Effect;
 use abide_model::erasure::KeySelection;
@@ -24,7 +25,7 @@ use abide_model::id::{InvocationId, Millis};
 use abide_model::table::{
     CompletionRow, Completions, Empty, Failures, Invocations, Journals, Listing, Listings, Results, Table, result,
 };
-use abide_model::view::{RawView, ReadError, RowKey, View, WriteOp};
+use abide_model::view::{RawView, ReadError, RowKey, WriteOp};
 use bytes::Bytes;
 
 use crate::feed::ChangeFeed;
@@ -51,6 +52,13 @@ pub(crate) struct FinishedFlows {
     listings: BTreeSet<RowKey>,
     /// It ends with the cache when a snapshot replaces the tables.
     pub(crate) feed: ChangeFeed,
+}
+
+/// One field of an [`abide_model::table::InvocationRow`]. Decoding skips the others.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+struct JournalRetention {
+    #[prost(uint64, tag = "22")]
+    journal_retention_ms: u64,
 }
 
 /// A token bucket of bytes. The last flow may overdraw it.
@@ -155,11 +163,11 @@ impl FinishedFlows {
         }
         if ends {
             for effect in &transition.effects {
-                if let Effect::Completed { invocation, outcome, expires_at: None, .. } = effect {
+                if let Effect::Completed { invocation, target, outcome, expires_at: None, .. } = effect {
                     let failed = had_failures || matches!(outcome.kind, Some(OutcomeKind::Failure(_)));
                     // An earlier flow with this id is outdated, even if this one is not remembered.
                     self.forget(*invocation);
-                    if self.has_room(usize::from(failed), now) {
+                    if target.form() == Form::Flow && self.has_room(usize::from(failed), now) {
                         self.end(tables, transition, *invocation, outcome, now)?;
                     }
                 }
@@ -213,11 +221,13 @@ impl FinishedFlows {
         outcome: &Outcome,
         now: Millis,
     ) -> Result<(), ReadError> {
-        let Some(row) = tables.get::<Invocations>(&id)? else { return Ok(()) };
-        let is_flow = row.target.as_ref().is_some_and(|target| target.form() == Form::Flow);
-        if !is_flow || row.journal_retention_ms > 0 {
+        let Some(stored) = tables.get_raw(&Invocations::encode_key(&id))? else { return Ok(()) };
+        // A flow with a retained journal uses no credit, so every one of them gets here. It must cost little.
+        if codec::decode_part::<JournalRetention>(Invocations::NAME, &stored)?.journal_retention_ms > 0 {
             return Ok(());
         }
+
+        let row = Invocations::decode_value(&stored)?;
         let mut journal = Vec::new();
         let mut bytes = 0;
         for index in 0..row.journal_len {
@@ -380,7 +390,7 @@ mod tests {
     use abide_model::protocol::{Code, Failure, RawMessage};
     use abide_model::table::{InvocationRow, JournalRow};
     use abide_model::testing::{CountingView, MemoryView};
-    use abide_model::view::Write;
+    use abide_model::view::{View as _, Write};
 
     use super::*;
 
@@ -392,7 +402,7 @@ mod tests {
     fn end(finished: &mut FinishedFlows, own: InvocationId, outcome: Outcome, bytes: usize, at: u64) -> usize {
         let mut tables = MemoryView::default();
         let target = Target { form: Form::Flow as i32, service: "S".into(), ..Target::default() };
-        let row = InvocationRow { target: Some(target), journal_len: 2, ..InvocationRow::default() };
+        let row = InvocationRow { target: Some(target.clone()), journal_len: 2, ..InvocationRow::default() };
         tables.0.insert(Invocations::encode_key(&own), Invocations::encode_value(&row));
         for index in 0..2 {
             let entry = RawMessage { code: Code::RUN, payload: vec![1; bytes].into() };
@@ -400,7 +410,6 @@ mod tests {
             tables.0.insert(Journals::encode_key(&(own, index)), entry);
         }
         let writes = tables.0.keys().map(|key| Write { key: key.clone(), op: WriteOp::Delete }).collect();
-        let target = Target::default();
         let effects =
             vec![Effect::Completed { invocation: own, target, outcome, expires_at: None, origin: Default::default() }];
         let last = Journals::encode_value(&JournalRow::new(
@@ -558,6 +567,26 @@ mod tests {
         end(&mut finished, id(1), success(), 10, 9);
         assert_eq!(end(&mut finished, id(1), success(), 64 << 10, 9), 2, "the invocation and its first entry");
         assert!(finished.flows.is_empty(), "the earlier flow with this id is outdated");
+    }
+
+    #[test]
+    fn turn_or_flow_with_a_retained_journal_is_not_cached() {
+        for (form, journal_retention_ms, reads) in [(Form::Turn, 0, 0), (Form::Flow, 1, 1)] {
+            let target = Target { form: form as i32, ..Target::default() };
+            let row = InvocationRow { target: Some(target.clone()), journal_retention_ms, ..InvocationRow::default() };
+            let mut tables = CountingView::default();
+            tables.rows.put::<Invocations>(&id(1), &row);
+            let writes = vec![Write { key: Invocations::encode_key(&id(1)), op: WriteOp::Delete }];
+            let origin = Default::default();
+            let effects =
+                vec![Effect::Completed { invocation: id(1), target, outcome: success(), expires_at: None, origin }];
+
+            let mut finished = FinishedFlows::new(1 << 20);
+            finished.take(&tables, &Transition { writes, effects, unstored: Vec::new() }, Millis(1)).unwrap();
+
+            assert!(finished.flows.is_empty());
+            assert_eq!(tables.take_visited(), reads);
+        }
     }
 
     #[test]

@@ -3,17 +3,29 @@
 //! The output is one standard frame that states its content size. It may differ between versions of zstd, so replicas
 //! must never hash or compare it. Frames have no checksum, because the stores and the transport have their own.
 
-use std::{cell::RefCell, io};
+use std::{cell::RefCell, io, ops::Range};
 
 use bytes::Bytes;
 use zstd::bulk::{Compressor, Decompressor};
-use zstd::zstd_safe;
+use zstd::zstd_safe::{self, CParameter};
 
 /// Shorter input saves too few bytes for the fixed cost of a frame.
 pub const COMPRESSED_BYTES_MIN: usize = 512;
 
 /// The fastest level that also codes the literals, which shrinks numbers and ids that never repeat.
 const LEVEL: i32 = 1;
+
+/// Lengths in bytes of input that is also searched for distant repetitions, such as the old and the new value of a
+/// field. [`LEVEL`] alone looks back 512 KiB, which suffices below this range. Above it, the search would delay a driver.
+const DISTANT_SEARCH_BYTES: Range<usize> = (1 << 20)..(8 << 20);
+/// The search samples one position in 4,096 and ignores repetitions below 1 KiB, so it needs little time and memory.
+const DISTANT_SEARCH: [CParameter; 5] = [
+    CParameter::EnableLongDistanceMatching(true),
+    CParameter::WindowLog(DISTANT_SEARCH_BYTES.end.ilog2()),
+    CParameter::LdmHashRateLog(12),
+    CParameter::LdmMinMatch(1 << 10),
+    CParameter::LdmHashLog(16),
+];
 
 /// The first bytes of a frame. They mark a compressed row, because a plain one begins with its version.
 const FRAME_MAGIC: [u8; 4] = zstd_safe::MAGICNUMBER.to_le_bytes();
@@ -32,9 +44,21 @@ pub fn compress(prefix: &[u8], plain: &[u8]) -> Option<Vec<u8>> {
     if plain.len() < COMPRESSED_BYTES_MIN {
         return None;
     }
-    let frame = COMPRESSOR.with_borrow_mut(|compressor| compressor.as_mut()?.compress(plain).ok())?;
+    let frame = if DISTANT_SEARCH_BYTES.contains(&plain.len()) {
+        compress_with_distant_search(plain).ok()?
+    } else {
+        COMPRESSOR.with_borrow_mut(|compressor| compressor.as_mut()?.compress(plain).ok())?
+    };
     // The copy has no spare capacity, which a memtable or a cache would hold without counting it.
     (prefix.len() + frame.len() <= plain.len() - plain.len() / 8).then(|| [prefix, &frame].concat())
+}
+
+fn compress_with_distant_search(plain: &[u8]) -> io::Result<Vec<u8>> {
+    let mut compressor = Compressor::new(LEVEL)?;
+    for parameter in DISTANT_SEARCH {
+        compressor.set_parameter(parameter)?;
+    }
+    compressor.compress(plain)
 }
 
 /// Returns the content of a frame from [`compress`].

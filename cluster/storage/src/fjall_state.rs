@@ -1,4 +1,4 @@
-//! The state store on fjall. It keeps [results](crate::results) in a second keyspace.
+//! The state store on fjall. It keeps [results and their index](crate::results) in a second keyspace.
 
 mod rows;
 
@@ -23,11 +23,11 @@ use crate::{
     database::{Database, DatabaseOptions, STATE_CACHED_FILES, StoreDir, WORKERS},
     long_keys::{self, KeyGroup},
     preflight,
-    results::{ResultKeyspace, is_result},
+    results::{self, ResultKeyspace, is_in_index},
     snapshots::{PinnedTrees, Trees},
     tuning,
 };
-use rows::{ScanOrder, ScanRange, StoredRows};
+use rows::{RowSource, ScanOrder, ScanRange, Space, StoredRows};
 
 /// The format of a data folder from which large rows are compressed. An older folder stays readable for its release
 /// until it receives a new entry.
@@ -38,8 +38,8 @@ const ADVICE: &str = "replace a cluster member with an empty folder, or restore 
 /// Sizes of the state store.
 ///
 /// Pinned filters and indexes take additional memory: up to 10 bits per row, and one key per 4 KiB. Tables from older
-/// builds may take 20 bits per row until they are compacted. From about 3 GiB on, both go through the cache in 4 KiB
-/// pieces.
+/// builds may take 20 bits per row until they are compacted. Both go through the cache in 4 KiB pieces once the tables
+/// of the main keyspace reach about 3 GiB, or those of the results 0.7 GiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct FjallStateSettings {
@@ -73,6 +73,10 @@ pub struct FjallState {
     database: Database,
     memtable_bytes: u64,
     poisoned: AtomicBool,
+    /// Whether the format lets new rows of the index go to the second keyspace.
+    separates_index: AtomicBool,
+    /// See [`StoredRows::main_has_index`]. It is set before such a row is written, and only an open clears it.
+    main_has_index: AtomicBool,
     /// Held from the read of a [`KeyGroup`] until its write, so that concurrent batches lose no change.
     group_writer: Mutex<()>,
 }
@@ -109,11 +113,15 @@ impl FjallState {
         if let Some(results) = ResultKeyspace::open(&database)? {
             database.results.get_or_init(|| results);
         }
+        // A damaged table fails the read that needs it.
+        let main_has_index = results::may_have_index(&database.keyspace).unwrap_or(true);
         Ok(Self {
             _collector: Collector::start(&database, settings.memtable_bytes)?,
             database,
             memtable_bytes: settings.memtable_bytes,
             poisoned: AtomicBool::new(false),
+            separates_index: AtomicBool::new(false),
+            main_has_index: AtomicBool::new(main_has_index),
             group_writer: Mutex::new(()),
         })
     }
@@ -132,7 +140,8 @@ impl FjallState {
     }
 
     fn rows(&self) -> StoredRows<'_> {
-        StoredRows::Newest(Trees::of(&self.database.keyspace, self.database.results.get()))
+        let source = RowSource::Newest(Trees::of(&self.database.keyspace, self.database.results.get()));
+        StoredRows { source, main_has_index: self.main_has_index.load(Ordering::Acquire) }
     }
 
     /// Replaces the writes of long keys with writes of their groups.
@@ -160,21 +169,30 @@ impl FjallState {
         let Database { keyspace: main, db, compresses, .. } = &self.database;
         self.database.reclaim();
         let compresses = compresses.load(Ordering::Acquire);
-        let results = self.results_for(&batch)?;
+        let index_space = if self.separates_index.load(Ordering::Acquire) { Space::Results } else { Space::Main };
 
         let mut rows = OwnedWriteBatch::with_capacity(db.clone(), batch.len());
+        let mut changed_results = None;
         let mut deleted_result_bytes = 0;
         for (key, value) in batch {
-            let keyspace = match results {
-                _ if !is_result(&key) => main,
-                Some(results) => &results.keyspace,
-                // The store has never had a result to delete.
-                None => continue,
+            let keyspace = match self.rows().space_for(&key, index_space)? {
+                Space::Main => {
+                    if value.is_some() && is_in_index(&key) {
+                        self.main_has_index.store(true, Ordering::Release);
+                    }
+                    main
+                }
+                // The store has never had a row to delete there.
+                Space::Results if value.is_none() && self.database.results.get().is_none() => continue,
+                Space::Results => {
+                    let results = self.open_or_create_results()?;
+                    changed_results = Some(results);
+                    if value.is_none() {
+                        deleted_result_bytes += results.row_bytes(&key)?;
+                    }
+                    &results.keyspace
+                }
             };
-            if value.is_none() && is_result(&key) {
-                let stored_bytes = keyspace.size_of(&key)?;
-                deleted_result_bytes += stored_bytes.map_or(0, |bytes| u64::from(bytes) + key.len() as u64);
-            }
 
             let key = Bytes::from(key);
             match value {
@@ -184,25 +202,20 @@ impl FjallState {
             }
         }
 
-        match results {
+        match changed_results {
             Some(results) => results.commit(rows, main, deleted_result_bytes)?,
             None => rows.commit()?,
         }
         db.persist(PersistMode::Buffer)
     }
 
-    /// Returns the second keyspace if `batch` changes it, and creates it for the first result.
-    fn results_for(&self, batch: &[StateWrite]) -> fjall::Result<Option<&ResultKeyspace>> {
-        let mut writes = batch.iter().filter(|(key, _)| is_result(key));
+    fn open_or_create_results(&self) -> fjall::Result<&ResultKeyspace> {
         if let Some(results) = self.database.results.get() {
-            return Ok(writes.next().map(|_| results));
-        }
-        if writes.all(|(_, value)| value.is_none()) {
-            return Ok(None);
+            return Ok(results);
         }
         // Concurrent writers receive the same keyspace from fjall.
         let created = ResultKeyspace::create(&self.database.db, self.memtable_bytes)?;
-        Ok(Some(self.database.results.get_or_init(|| created)))
+        Ok(self.database.results.get_or_init(|| created))
     }
 }
 
@@ -238,10 +251,12 @@ impl StateStore for FjallState {
         self.check_alive()?;
         let Database { keyspace, results, db, snapshots, store_dir, .. } = &self.database;
         let snapshot = db.snapshot();
-        // This must follow the snapshot, which may include the batch that has created the second keyspace.
+        // These reads must follow the snapshot, which may include the batch that has changed them.
         let live = Trees::of(keyspace, results.get());
+        let main_has_index = self.main_has_index.load(Ordering::Acquire);
+
         let trees = snapshots.open(snapshot, live);
-        Ok(Box::new(FjallSnapshot { trees, _keyspace: keyspace.clone(), dir: store_dir.dir.clone() }))
+        Ok(Box::new(FjallSnapshot { trees, main_has_index, _keyspace: keyspace.clone(), dir: store_dir.dir.clone() }))
     }
 
     fn write(&self, batch: Vec<StateWrite>) -> Result<(), StorageError> {
@@ -268,6 +283,7 @@ impl StateStore for FjallState {
 
     fn set_level(&self, level: u32) {
         self.database.compresses.store(level >= COMPRESSED_ROWS_LEVEL, Ordering::Release);
+        self.separates_index.store(level >= results::INDEX_LEVEL, Ordering::Release);
     }
 
     fn compaction(&self) -> Option<Compaction> {
@@ -277,6 +293,7 @@ impl StateStore for FjallState {
 
 struct FjallSnapshot {
     trees: Arc<PinnedTrees>,
+    main_has_index: bool,
     /// Keeps fjall's lock, because another open would delete the replaced files.
     _keyspace: Keyspace,
     dir: PathBuf,
@@ -284,7 +301,7 @@ struct FjallSnapshot {
 
 impl FjallSnapshot {
     fn rows(&self) -> StoredRows<'_> {
-        StoredRows::Pinned(&self.trees)
+        StoredRows { source: RowSource::Pinned(&self.trees), main_has_index: self.main_has_index }
     }
 
     fn read_error(&self, error: fjall::Error) -> StorageError {

@@ -16,15 +16,16 @@ mod generation;
 mod indexes;
 mod layer;
 mod recent;
+mod scan;
 mod tables;
 mod written;
 
 use std::mem;
 use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
-use abide_model::table::{Prepared, Table as _};
+use abide_model::table::{Entries, Prepared, Table as _};
 use abide_model::view::{RawView, ReadError, RowKey, View as _, Write, WriteOp};
 use bytes::Bytes;
 
@@ -53,7 +54,8 @@ pub struct Overlay {
     /// The layer that the running checkpoint writes.
     frozen: Option<Arc<Layer>>,
     base: Arc<dyn StateStore>,
-    gaps: Arc<Mutex<GapTracker>>,
+    entry_gaps: GapTracker,
+    index_gaps: GapTracker,
     /// Whether a scan found no prepared turn, and none was written since.
     has_no_prepared_turns: AtomicBool,
     /// The keys that have left the active map since the last export. `None` before the first one.
@@ -79,7 +81,8 @@ impl Overlay {
             sealed: None,
             frozen: None,
             base,
-            gaps: Arc::default(),
+            entry_gaps: GapTracker::default(),
+            index_gaps: GapTracker::default(),
             has_no_prepared_turns: AtomicBool::new(false),
             since_export: None,
         }
@@ -91,6 +94,9 @@ impl Overlay {
     }
 
     /// Returns a view of the rows that checkpoints have written. It also sees later checkpoints.
+    ///
+    /// Take no [`Overlay::entries`] or [`Overlay::indexes`] from it while checkpoints follow. It learns nothing of their
+    /// rows, so it could skip them.
     #[must_use]
     pub fn stored(&self) -> Self {
         Self::with_prefix(self.prefix, Arc::clone(&self.base))
@@ -144,17 +150,19 @@ impl Overlay {
             self.recent.move_into(&mut self.active);
         }
         for mut write in writes {
-            if write.key.first() == Some(&Prepared::TAG) {
-                *self.has_no_prepared_turns.get_mut() = false;
-            }
             if self.recent.absorb(&mut write) {
                 continue;
             }
+            if write.key.first() == Some(&Prepared::TAG) {
+                *self.has_no_prepared_turns.get_mut() = false;
+            }
             if indexes::is_index_key(&write.key) {
                 if write.op != WriteOp::Delete {
-                    self.note_index_row(&write.key);
+                    self.index_gaps.note_write(&write.key);
                 }
                 self.active.share_index_write(&write);
+            } else if write.key.first() == Some(&Entries::TAG) && write.op != WriteOp::Delete {
+                self.entry_gaps.note_write(&write.key);
             }
             self.active.apply(write);
         }

@@ -1,8 +1,12 @@
-//! The second keyspace of the state store, which holds the rows of [`Results`].
+//! The second keyspace of the state store, which holds the rows of [`Results`] and their *index*, [`Completions`].
 //!
 //! Results are large, never change, and expire in the order of their keys. Their bodies therefore go to blob files, and
 //! fjall's merges move only keys and addresses. The first result creates the keyspace, so older builds can open a store
 //! that has none.
+//!
+//! The index has many tiny rows with random keys. In the main keyspace, they would fill the first level, which every
+//! merge of changed objects rewrites. Builds below [`INDEX_LEVEL`] look for them only there, though. A row of the index
+//! therefore stays in the keyspace in which it was created, and reads cover both. No key is in both at once.
 //!
 //! Each batch with results writes the same *stamp* to both keyspaces. The stamp has two purposes:
 //!
@@ -15,8 +19,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
-use abide_model::table::{Results, Table as _};
-use fjall::{Keyspace, KeyspaceCreateOptions, OwnedWriteBatch};
+use abide_model::table::{Completions, Results, Table as _};
+use fjall::{AbstractTree as _, Keyspace, KeyspaceCreateOptions, OwnedWriteBatch};
 use prost::Message;
 
 use crate::database::{Database, keyspace_options};
@@ -27,32 +31,68 @@ pub(crate) const NAME: &str = "results";
 /// No table has the tag 0xFF, and scans skip this key.
 pub(crate) const STAMP_KEY: &[u8] = b"\xff\xff\xffstamp";
 
+/// The format of a data folder from which this keyspace takes the new rows of the index.
+pub(crate) const INDEX_LEVEL: u32 = 17;
+/// The tables that this keyspace holds.
+pub(crate) const TAGS: [u8; 2] = [Completions::TAG, Results::TAG];
+/// Tombstones that an open may pass in search of a row of the index. This many take about 0.1 s.
+const PASSED_TOMBSTONES_MAX: u64 = 250_000;
+
 /// The partition and generation of a key, and the tag of its table.
-type TablePrefix = [u8; 3];
+pub(crate) type TablePrefix = [u8; 3];
 
 #[inline]
 pub(crate) fn is_result(key: &[u8]) -> bool {
     matches!(key, [_, _, Results::TAG, ..])
 }
 
-/// Returns the bounds of the results in the partition and generation of `key`.
-pub(crate) fn bounds_beside(key: &[u8]) -> Option<(TablePrefix, TablePrefix)> {
-    let &[high, low] = key.first_chunk()?;
-    Some(([high, low, Results::TAG], [high, low, Results::TAG + 1]))
+#[inline]
+pub(crate) fn is_in_index(key: &[u8]) -> bool {
+    matches!(key, [_, _, Completions::TAG, ..])
 }
 
-/// Returns whether a result can have a key in `from..to`.
+/// Returns the bounds of the table with `tag` in the partition and generation of `key`.
+pub(crate) fn bounds_beside(key: &[u8], tag: u8) -> Option<(TablePrefix, TablePrefix)> {
+    let &[high, low] = key.first_chunk()?;
+    Some(([high, low, tag], [high, low, tag + 1]))
+}
+
+/// Returns whether a row of this keyspace can have a key in `from..to`.
 #[inline]
 pub(crate) fn may_lie_in(from: &[u8], to: &[u8]) -> bool {
+    TAGS.into_iter().any(|tag| table_may_lie_in(tag, from, to))
+}
+
+#[inline]
+fn table_may_lie_in(table: u8, from: &[u8], to: &[u8]) -> bool {
     let prefix = match *from {
         [] => Some(0),
         [high] => Some(u16::from_be_bytes([high, 0])),
-        [_, _, Results::TAG, ..] => return from < to,
-        [high, low, tag, ..] if tag > Results::TAG => u16::from_be_bytes([high, low]).checked_add(1),
+        [_, _, tag, ..] if tag == table => return from < to,
+        [high, low, tag, ..] if tag > table => u16::from_be_bytes([high, low]).checked_add(1),
         [high, low, ..] => Some(u16::from_be_bytes([high, low])),
     };
     let Some([high, low]) = prefix.map(u16::to_be_bytes) else { return false };
-    [high, low, Results::TAG].as_slice() < to
+    [high, low, table].as_slice() < to
+}
+
+/// Returns `false` only if `main` has no row of the index. It seeks twice in each partition and generation.
+pub(crate) fn may_have_index(main: &Keyspace) -> fjall::Result<bool> {
+    if main.tree.tombstone_count() > PASSED_TOMBSTONES_MAX {
+        return Ok(true);
+    }
+    let mut unsearched = Some(0_u16);
+    while let Some(from) = unsearched
+        && let Some(row) = main.range(from.to_be_bytes()..).next()
+    {
+        let key = row.key()?;
+        let [high, low] = [0, 1].map(|at| key.get(at).copied().unwrap_or_default());
+        if main.prefix([high, low, Completions::TAG]).next().is_some() {
+            return Ok(true);
+        }
+        unsearched = u16::from_be_bytes([high, low]).checked_add(1);
+    }
+    Ok(false)
 }
 
 /// Returns the folder of the results in a store that may be closed, or `None` if it has only one keyspace.
@@ -140,6 +180,13 @@ impl ResultKeyspace {
         rows.commit()
     }
 
+    /// Returns the size of the row with `key`. In the index it counts only the key, because the value is usually tiny
+    /// and lies at a random place on the disk.
+    pub(crate) fn row_bytes(&self, key: &[u8]) -> fjall::Result<u64> {
+        let value_bytes = if is_in_index(key) { Some(0) } else { self.keyspace.size_of(key)? };
+        Ok(value_bytes.map_or(0, |bytes| u64::from(bytes) + key.len() as u64))
+    }
+
     /// Returns an upper bound for the bytes of deleted results that no merge has found yet.
     pub(crate) fn deleted_bytes(&self) -> u64 {
         self.lock_stamp().deleted_bytes
@@ -166,7 +213,7 @@ mod tests {
 
     #[test]
     fn range_may_hold_a_result_only_if_it_contains_such_a_key() {
-        let bytes = [0, 1, 2, Results::TAG - 1, Results::TAG, Results::TAG + 1, 0xFF];
+        let bytes = [0, 2, Completions::TAG, Completions::TAG + 1, Results::TAG, Results::TAG + 1, 0xFF];
         let mut bounds = vec![Vec::new()];
         for length in 0..4 {
             let shorter: Vec<Vec<u8>> = bounds.iter().filter(|key| key.len() == length).cloned().collect();
@@ -174,9 +221,9 @@ mod tests {
             bounds.extend(shorter.iter().flat_map(|key| allowed.iter().map(|byte| [key, &[*byte][..]].concat())));
         }
         // The first result from a bound on is the bound itself, or starts a table.
-        let starts = (0..=u16::MAX).map(|prefix| [&prefix.to_be_bytes()[..], &[Results::TAG]].concat());
+        let starts = (0..=u16::MAX).flat_map(|prefix| TAGS.map(|tag| [&prefix.to_be_bytes()[..], &[tag]].concat()));
         let mut results: std::collections::BTreeSet<Vec<u8>> = starts.collect();
-        results.extend(bounds.iter().filter(|key| is_result(key)).cloned());
+        results.extend(bounds.iter().filter(|key| is_result(key) || is_in_index(key)).cloned());
 
         for from in &bounds {
             let first = results.range(from.clone()..).next();

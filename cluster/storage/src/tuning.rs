@@ -6,8 +6,9 @@
 //! The filter and index of every table stay in memory.
 //! By default fjall pins them only for the newest tables. On lower levels a filter is one block. Once it outgrows a
 //! cache shard, every `get` reads and verifies all of it. With 10 million small rows, pinning takes 15 MB and raises
-//! random reads from 1,000 to 55,000 per second. From about 3 GiB on, fjall splits filters and indexes into cached 4
-//! KiB pieces, which limits memory use.
+//! random reads from 1,000 to 55,000 per second. From the third level on, fjall splits filters and indexes into cached
+//! 4 KiB pieces, which limits memory use. The main keyspace reaches that level at about 3 GiB of tables, and the
+//! results at 0.7 GiB.
 //!
 //! fjall stores these options when it creates a keyspace and ignores later values. Copying an older store into a new
 //! keyspace would take minutes and twice the disk space. This module instead rewrites the stored options atomically
@@ -33,8 +34,8 @@ const FLUSHED_TABLES: u8 = 8;
 /// Target size of a merged table. Its product with [`FLUSHED_TABLES`] sets the sizes of all levels, and must not shrink:
 /// fjall may find no merge for an overfull level of larger tables, and then halts all writes.
 const TABLE_BYTES: u64 = 32 << 20;
-/// The same for the results. They change only at their ends, so a small first level saves most of its rewrites, and
-/// the merges below it touch few tables.
+/// The same for the results. A small first level saves most of its rewrites. The results change only at their ends,
+/// so the merges below it touch few tables beside those of their index.
 pub(crate) const RESULT_TABLE_BYTES: u64 = 8 << 20;
 
 /// The smallest memtable that [`is_flush_due`] selects.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::ControlFlow, path::Path, sync::Arc};
 
-use abide_model::table::{Results, Table as _};
+use abide_model::table::{Completions, Results, Table as _};
 use abide_model::view::{RawView, RowKey, Write, WriteOp};
 use abide_storage::{
     EntryKind, FjallLog, GENERATIONS, HardState, LogBatch, LogEntry, LogPosition, LogReset, LogStore, LogWrite, MemLog,
@@ -16,7 +16,7 @@ use proptest::{
     test_runner::{RngSeed, TestRunner},
 };
 
-use crate::common::{self, open_log, open_state};
+use crate::common::{self, INDEX_LEVEL, open_log, open_state};
 
 fn runner(cases: u32, seed: u64) -> TestRunner {
     let rng_seed = RngSeed::Fixed(seed);
@@ -318,11 +318,11 @@ fn states_conform() {
         .unwrap();
 }
 
-/// Returns keys and bounds in and around the results of several partitions. Some are too long for fjall.
-fn keys_around_results() -> Vec<Vec<u8>> {
+/// Returns keys and bounds in and around one table of several partitions. Some are too long for fjall.
+fn keys_around(table: u8) -> Vec<Vec<u8>> {
     let mut keys = vec![vec![0], vec![0, 1], vec![0xFF; 12]];
     for prefix in [[0, 0], [0, 1], [4, 0], [0xFF, 0xFF]] {
-        for tag in [Results::TAG - 1, Results::TAG, Results::TAG + 1] {
+        for tag in [table - 1, table, table + 1] {
             let suffixes = [vec![], vec![1], vec![2; 70_000], vec![2; 70_001]];
             keys.extend(suffixes.map(|suffix| [&prefix[..], &[tag], &suffix].concat()));
         }
@@ -356,16 +356,30 @@ fn compare_snapshots(model: &dyn StateSnapshot, real: &dyn StateSnapshot, from: 
 
 #[test]
 fn states_with_results_conform() {
-    let keys = keys_around_results();
-    let batch = vec((0..keys.len(), any::<Option<u8>>()), 0..6);
+    compare_states(&keys_around(Results::TAG), 0..6, 24);
+}
+
+/// The batches are large, so that many writes meet a row of another level.
+#[test]
+fn states_with_an_index_of_several_levels_conform() {
+    let mut keys = keys_around(Completions::TAG);
+    keys.retain(|key| !key.starts_with(&[4, 0]));
+    keys.extend((2..10).map(|last| vec![0, 1, Completions::TAG, last]));
+    keys.extend([vec![0, 0, Results::TAG], vec![0, 1, Results::TAG]]);
+    compare_states(&keys, 0..12, 8);
+}
+
+fn compare_states(keys: &[Vec<u8>], batch_rows: std::ops::Range<usize>, cases: u32) {
+    let batch = (INDEX_LEVEL - 1..=INDEX_LEVEL, vec((0..keys.len(), any::<Option<u8>>()), batch_rows));
     let ranges = vec((0..keys.len(), 0..keys.len()), 12);
-    let result = runner(24, 5).run(&(vec(batch, 1..16), ranges), |(batches, ranges)| {
+    let result = runner(cases, 5).run(&(vec(batch, 1..16), ranges), |(batches, ranges)| {
         let dir = tempfile::tempdir().unwrap();
         let model = MemState::new();
         let real = open_state(dir.path()).unwrap();
         // The first snapshots are older than the second keyspace.
         let mut snapshots = Vec::new();
-        for batch in batches {
+        for (level, batch) in batches {
+            real.set_level(level);
             let batch: Vec<StateWrite> = batch.iter().map(|&(at, new)| (keys[at][..].into(), new.map(value))).collect();
             model.write(batch.clone()).unwrap();
             real.write(batch).unwrap();

@@ -1,6 +1,7 @@
 //! The second keyspace of the state store: its creation, its journals, and the refusal of a damaged one.
 
 use std::fs;
+use std::ops::ControlFlow;
 use std::path::Path;
 
 use abide_storage::{FjallState, FjallStateSettings, StateStore as _};
@@ -8,7 +9,9 @@ use bytes::Bytes;
 use fjall::KeyspaceCreateOptions;
 use tempfile::TempDir;
 
-use crate::common::{RESULTS_FOLDER, batches, copy_dir, folder_bytes, open_state, result_key, wait_until};
+use crate::common::{
+    INDEX_LEVEL, RESULTS_FOLDER, batches, copy_dir, folder_bytes, index_key, open_state, result_key, wait_until,
+};
 
 const APPLIED: &[u8] = &[0, 0, 1];
 const BODY_BYTES: usize = 600;
@@ -76,6 +79,66 @@ fn results_flushed_go_to_their_own_blob_files() {
     assert!(folder_bytes(&dir.path().join(RESULTS_FOLDER).join("blobs")) > 10 * BODY_BYTES as u64);
     assert!(folder_bytes(&dir.path().join("engine/keyspaces/1")) < 10 * BODY_BYTES as u64);
     assert_eq!(verdict(dir.path()), Ok(10));
+}
+
+/// Returns the number of rows of the index in each keyspace of a closed store.
+fn index_rows(dir: &Path) -> [usize; 2] {
+    let db = fjall::Database::builder(dir.join("engine")).worker_threads(1).open().unwrap();
+    let count = |name| {
+        let keyspace = db.keyspace(name, KeyspaceCreateOptions::default).unwrap();
+        keyspace.range(index_key(0, 0)..index_key(0, u32::MAX)).count()
+    };
+    ["state", "results"].map(count)
+}
+
+fn write_index(dir: &Path, level: u32, numbers: impl IntoIterator<Item = u32>, value: Option<&'static str>) {
+    let state = open_state(dir).unwrap();
+    state.set_level(level);
+    let rows = numbers.into_iter().map(|number| (index_key(0, number), value.map(Bytes::from)));
+    state.write(rows.collect()).unwrap();
+}
+
+/// The previous release reads the index only from the main keyspace, and may take over until the level rises.
+#[test]
+fn index_row_stays_in_the_keyspace_of_its_first_level() {
+    let dir = store(&[]);
+    write_index(dir.path(), INDEX_LEVEL - 1, 0..10, Some("old"));
+    assert_eq!(index_rows(dir.path()), [10, 0]);
+    write_index(dir.path(), INDEX_LEVEL, 5..30, Some("new"));
+    assert_eq!(index_rows(dir.path()), [10, 20]);
+    write_index(dir.path(), INDEX_LEVEL, 0..12, None);
+    assert_eq!(index_rows(dir.path()), [0, 18]);
+
+    // A tool may write without setting the level.
+    write_index(dir.path(), 0, 12..20, Some("edited"));
+    write_index(dir.path(), 0, 20..30, None);
+    assert_eq!(index_rows(dir.path()), [0, 8]);
+}
+
+#[test]
+fn long_index_in_both_keyspaces_is_scanned_in_order() {
+    const ROWS: u32 = 1_000;
+    let dir = store(&[]);
+    let is_old = |number: &u32| number.is_multiple_of(3) || (400..600).contains(number);
+    write_index(dir.path(), INDEX_LEVEL - 1, (0..ROWS).filter(is_old), Some("old"));
+    write_index(dir.path(), INDEX_LEVEL, (0..ROWS).filter(|number| !is_old(number)), Some("new"));
+
+    let state = open_state(dir.path()).unwrap();
+    let snapshot = state.snapshot().unwrap();
+    let index = Vec::from_iter((0..ROWS).map(|number| index_key(0, number)));
+    let mut all = vec![APPLIED.into()];
+    all.extend(index.iter().cloned().chain((0..10).map(|number| result_key(0, number))));
+
+    for (from, to, expected) in [(&[0][..], &[1][..], &all[..]), (&index[7], &index[993], &index[7..993])] {
+        let mut found = Vec::<Box<[u8]>>::new();
+        let mut collect = |key: &[u8], _: &Bytes| {
+            found.push(key.into());
+            ControlFlow::Continue(())
+        };
+        snapshot.scan(from, to, &mut collect).unwrap();
+        snapshot.scan_backward(from, to, &mut collect).unwrap();
+        assert!(found.iter().eq(expected.iter().chain(expected.iter().rev())), "{from:?}");
+    }
 }
 
 #[test]

@@ -47,7 +47,7 @@ mod watch;
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -330,12 +330,18 @@ impl IngressState {
         let (allowed_origin, answered) = match self.check_origin(&head) {
             Err(foreign) => (None, Err(foreign.into())),
             Ok(allowed_origin) if !slot.grow(1) => (allowed_origin, Err(IngressError::TooMany)),
-            Ok(allowed_origin) => tokio::select! {
-                biased;
-                answered = self.route(&directory, &head, upload, &mut observed) => (allowed_origin, answered),
-                // A removed node never receives the outcome.
-                () = self.health.removed() => (allowed_origin, Err(EngineError::Refused(Refusal::OutcomeUnknown).into())),
-            },
+            Ok(allowed_origin) => {
+                // Pinned here, because `select!` would copy this large future.
+                let routed = pin!(self.route(&directory, &head, upload, &mut observed));
+                let removed = pin!(self.health.removed());
+                let answered = tokio::select! {
+                    biased;
+                    answered = routed => answered,
+                    // A removed node never receives the outcome.
+                    () = removed => Err(EngineError::Refused(Refusal::OutcomeUnknown).into()),
+                };
+                (allowed_origin, answered)
+            }
         };
         let mut answer = match answered {
             Ok(answer) => answer,

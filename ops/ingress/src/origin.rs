@@ -177,6 +177,10 @@ fn is_known_host(host: &str, names: &[String]) -> bool {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
     };
+    // The usual name needs neither a parser nor a copy.
+    if name == "localhost" {
+        return true;
+    }
     let bare = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
     if bare.parse::<IpAddr>().is_ok() {
         return true;

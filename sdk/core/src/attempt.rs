@@ -157,14 +157,14 @@ impl AttemptStart {
     }
 }
 
-/// The result of polling an attempt.
-pub enum Progress {
+/// The result of polling an attempt. `W` describes the notifications that it waits for.
+pub enum Progress<W = Awaiting> {
     /// Not finished.
     Pending {
         /// The messages to propose, in order. May be empty.
         messages: Vec<RawMessage>,
         /// Set if only these notifications can wake the attempt, so it may be suspended.
-        waiting: Option<Awaiting>,
+        waiting: Option<W>,
     },
     /// Finished.
     Done {
@@ -180,6 +180,16 @@ pub enum Progress {
         /// The decision of a step's retry policy. `None` defers to the handler's policy.
         next: Option<Next>,
     },
+}
+
+impl<W> Progress<W> {
+    fn map_waiting<V>(self, convert: impl FnOnce(W) -> Option<V>) -> Progress<V> {
+        match self {
+            Self::Pending { messages, waiting } => Progress::Pending { messages, waiting: waiting.and_then(convert) },
+            Self::Done { messages } => Progress::Done { messages },
+            Self::Failed { messages, failure, next } => Progress::Failed { messages, failure, next },
+        }
+    }
 }
 
 /// The error for an attempt that cannot start.
@@ -216,6 +226,12 @@ pub trait Execution {
     /// when the waker fires. A panic of user code propagates; after that, only [`Execution::salvage`] may be called.
     fn poll(&mut self, cx: &mut Context<'_>) -> Progress;
 
+    /// Like [`Execution::poll`], but leaves the list of awaited notifications to [`Execution::waiting`]. A join awaits
+    /// thousands, so that list would cost more than the rest of the poll.
+    fn advance(&mut self, cx: &mut Context<'_>) -> Progress<()> {
+        self.poll(cx).map_waiting(|_| Some(()))
+    }
+
     /// Returns the messages produced before a panic in [`Execution::poll`]. Propose them before the failure, or a
     /// finished step runs again.
     fn salvage(&mut self) -> Vec<RawMessage>;
@@ -244,6 +260,12 @@ pub trait Execution {
     /// Returns whether the code runs no step until it receives another notification.
     #[doc(hidden)]
     fn is_idle(&self) -> bool {
+        false
+    }
+
+    /// Returns whether a poll right after the latest one would do nothing, because the attempt waits for a commit.
+    #[doc(hidden)]
+    fn awaits_commit(&self) -> bool {
         false
     }
 
@@ -282,10 +304,10 @@ pub trait Execution {
         None
     }
 
-    /// Like [`Execution::poll`], and also detects futures that a suspension would lose. Returns `None` if the code
+    /// Like [`Execution::advance`], and also detects futures that a suspension would lose. Returns `None` if the code
     /// does not run in this process.
     #[doc(hidden)]
-    fn poll_before_suspension(&mut self, _cx: &mut Context<'_>) -> Option<Progress> {
+    fn poll_before_suspension(&mut self, _cx: &mut Context<'_>) -> Option<Progress<()>> {
         None
     }
 
@@ -348,7 +370,8 @@ impl Attempt {
         let latest = start.latest.take();
         let applied = (start.shared && start.key.is_some()).then(|| start.fields.clone());
         let migrated = start.fields.contains_key(READERS).then(|| start.fields.clone());
-        let (mut replay, input) = Replay::new(start, service.descriptor().kind)?;
+        let (shared, input) = Replay::new(start, service.descriptor().kind)?;
+        let mut replay = shared.borrow_mut();
         replay.service = Some(Arc::clone(service));
         replay.configure_steps(service.descriptor(), handler);
         // The object of a shared flow may gain collections, and its journal may refer to some that are gone.
@@ -368,9 +391,9 @@ impl Attempt {
             replay.follow_collections(service, instance.as_ref(), fields, source);
         }
         replay.set_latest_state(latest);
-        let replay = Rc::new(RefCell::new(replay));
-        let future = instance.flow(handler, Flow::new(Rc::clone(&replay)), input);
-        Ok(Self { replay, future: Some(future) })
+        drop(replay);
+        let future = instance.flow(handler, Flow::new(Rc::clone(&shared)), input);
+        Ok(Self { replay: shared, future: Some(future) })
     }
 
     /// Makes the flow evaluate the `conditions` of its object's other waiters when it leaves the key.
@@ -458,6 +481,10 @@ impl Attempt {
 
 impl Execution for Attempt {
     fn poll(&mut self, cx: &mut Context<'_>) -> Progress {
+        self.advance(cx).map_waiting(|()| self.waiting())
+    }
+
+    fn advance(&mut self, cx: &mut Context<'_>) -> Progress<()> {
         if self.replay.borrow().is_parked() {
             return Progress::Pending { messages: Vec::new(), waiting: None };
         }
@@ -507,7 +534,7 @@ impl Execution for Attempt {
                 // poll.
                 Poll::Pending if replay.start_steps() || replay.probe_running_steps() => {}
                 Poll::Pending if replay.probe_limited_steps() || replay.review_for_new_rival() => {}
-                Poll::Pending if replay.probe_key_wait() => {}
+                Poll::Pending if replay.probe_key_wait() || replay.probe_stuck_replay() => {}
                 Poll::Pending => {
                     // The code is blocked until a notification, a commit or a running step wakes it.
                     let stuck = replay.stuck_in_replay().map(|failure| AttemptFailure { failure, next: None });
@@ -522,7 +549,7 @@ impl Execution for Attempt {
                     replay.send_withdrawals();
                     replay.park_if_idle();
                     let messages = replay.flush();
-                    let waiting = replay.waiting();
+                    let waiting = replay.only_waits().then_some(());
                     replay.come_to_rest(waiting.is_some());
                     drop(replay);
                     self.future = Some(future);
@@ -532,7 +559,7 @@ impl Execution for Attempt {
         }
     }
 
-    fn poll_before_suspension(&mut self, cx: &mut Context<'_>) -> Option<Progress> {
+    fn poll_before_suspension(&mut self, cx: &mut Context<'_>) -> Option<Progress<()>> {
         Some(self.poll_for_foreign_futures(cx.waker()))
     }
 
@@ -569,6 +596,10 @@ impl Execution for Attempt {
         self.replay.borrow().is_idle()
     }
 
+    fn awaits_commit(&self) -> bool {
+        self.replay.borrow().awaits_commit()
+    }
+
     fn steps_without_timeout(&self) -> Option<OpenSteps> {
         self.replay.borrow().steps_without_timeout()
     }
@@ -591,6 +622,7 @@ impl Execution for Attempt {
 
     fn salvage(&mut self) -> Vec<RawMessage> {
         let mut replay = self.replay.borrow_mut();
+        replay.salvage_overlapped();
         replay.salvage_retries();
         replay.flush()
     }
@@ -617,7 +649,7 @@ impl Execution for Attempt {
 }
 
 /// Ends the journal with the final state, Output and End.
-fn finish(replay: &mut Replay, instance: &dyn Instance, result: HandlerResult) -> Progress {
+fn finish(replay: &mut Replay, instance: &dyn Instance, result: HandlerResult) -> Progress<()> {
     let result = bounded(format_args!("the result"), result);
     let commits_state = result.is_ok() || replay.prepare_error();
     let mut still_waiting = None;

@@ -17,6 +17,7 @@ mod streaming;
 mod transact;
 mod transaction;
 mod until;
+mod woken;
 
 use std::cell::{OnceCell, RefCell};
 use std::future::IntoFuture;
@@ -494,6 +495,10 @@ impl Flow {
     }
 
     /// Runs all operations concurrently and returns their results in the given order.
+    ///
+    /// Its steps start together, and do not wait for each other's commits. A crash can therefore repeat all of them.
+    ///
+    /// A wide join polls only the futures that were woken, so its cost per result does not grow with their number.
     pub fn join_all<A: IntoFuture>(&self, all: impl IntoIterator<Item = A>) -> JoinAll<A::IntoFuture> {
         JoinAll::new(all.into_iter().map(IntoFuture::into_future))
     }

@@ -70,8 +70,47 @@ async fn storm(cx: &Flow) -> Result<String, Terminal> {
     Ok(format!("{} {} {winner} {} {late} {}", a?, b?, timed.is_ok(), places.0))
 }
 
+/// A step that needs `polls` further polls. Unlike [`work`], it wakes its task and draws no random number.
+async fn toil(mut polls: u32) -> Result<u32, StepError> {
+    poll_fn(|cx| {
+        let Some(left) = polls.checked_sub(1) else { return Poll::Ready(Ok(1)) };
+        polls = left;
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await
+}
+
+/// Joins six busy branches and `idle` ones that end at once. The last step names the results in their order.
+async fn crowd(cx: &Flow, idle: u32, has_lock: bool) -> Result<(), Terminal> {
+    let order = RefCell::new(String::new());
+    let note = |result: Result<u32, Terminal>| order.borrow_mut().push_str(&format!("{result:?}"));
+    let call = async || cx.object::<Storm>("other").rage().await.or_terminal();
+    let sent = cx.object::<Storm>("other").rage().send();
+    let lock = futures_util::lock::Mutex::new(());
+    let member = async |number: u32| {
+        if number >= 6 {
+            return;
+        }
+        note(sent.invocation_id().await.map(|_| number));
+        note(cx.run("first", || toil(number % 3)).await);
+        // The lock makes branches wake earlier and later ones.
+        let held = if has_lock && number.is_multiple_of(2) { Some(lock.lock().await) } else { None };
+        note(if number < 2 { cx.shield(call()).await } else { call().await });
+        drop(held);
+        note(cx.timeout(Duration::from_millis(2), call()).await.unwrap_or(Ok(0)));
+        note(cx.run("second", || toil(number % 2)).await);
+    };
+    cx.join_all((0..6 + idle).map(member)).await;
+    cx.shield(cx.run(&order.take(), || toil(0))).await.map(drop)
+}
+
 #[handlers]
 impl Storm {
+    async fn gather(&mut self, cx: &mut Flow, (idle, has_lock): (u32, bool)) -> Result<(), Terminal> {
+        crowd(cx, idle, has_lock).await
+    }
+
     async fn rage(&mut self, cx: &mut Flow) -> Result<u32, Terminal> {
         let result = storm(cx).await;
         self.seen.push(format!("{result:?}"));
@@ -143,6 +182,7 @@ struct Run {
     unanswered: Vec<u32>,
     cancellations: u32,
     done: bool,
+    may_crash: bool,
 }
 
 impl Run {
@@ -200,7 +240,7 @@ impl Run {
     /// Whether the flow has ended.
     fn step(&mut self, seed: u64) -> bool {
         match chance(20) {
-            0 => self.restart(),
+            0 if self.may_crash => self.restart(),
             1..=5 => self.commit(seed),
             6..=9 => self.outside(seed),
             _ => self.poll(seed),
@@ -252,21 +292,39 @@ fn shields_replay_in_random_orders() {
     assert_replays::<Storm>("shelter", &Fields::new(), 600);
 }
 
+#[test]
+fn wide_join_writes_the_same_journal_as_one_that_polls_all_branches() {
+    for seed in 1..=48_u64 {
+        // A branch that an unlock wakes continues at the next poll, whose time a replay does not repeat.
+        let has_lock = seed.is_multiple_of(2);
+        let world = |idle: u32| World::new::<Storm>("gather", json((idle, has_lock)));
+        let [narrow, wide] = [0, 20].map(|idle| run_to_the_end(world(idle), seed, !has_lock));
+        assert_eq!(narrow.world.entries(), wide.world.entries(), "seed {seed}");
+        assert!(narrow.world.journal[1..] == wide.world.journal[1..], "seed {seed}");
+    }
+}
+
+fn run_to_the_end(mut world: World, seed: u64, may_crash: bool) -> Run {
+    CHANCE.set(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
+    if !seed.is_multiple_of(4) {
+        world.level = FeatureLevel(abide_model::codec::features());
+    }
+    let attempt = world.start();
+    let mut run =
+        Run { world, attempt, uncommitted: vec![], unanswered: vec![], cancellations: 0, done: false, may_crash };
+    let mut steps = 0;
+    while !run.step(seed) {
+        steps += 1;
+        assert!(steps < 100_000, "seed {seed} does not end: {:#?}", run.world.entries());
+    }
+    run
+}
+
 fn assert_replays<T: Handlers>(handler: &str, stored: &Fields, seeds: u64) {
     for seed in 1..=seeds {
-        CHANCE.set(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
         let mut world = World::new::<T>(handler, Bytes::new());
         world.state = stored.clone();
-        if !seed.is_multiple_of(4) {
-            world.level = FeatureLevel(abide_model::codec::features());
-        }
-        let attempt = world.start();
-        let mut run = Run { world, attempt, uncommitted: vec![], unanswered: vec![], cancellations: 0, done: false };
-        let mut steps = 0;
-        while !run.step(seed) {
-            steps += 1;
-            assert!(steps < 100_000, "seed {seed} does not end: {:#?}", run.world.entries());
-        }
+        let run = run_to_the_end(world, seed, true);
         let outcome = run.world.outcome.clone();
         assert!(outcome.is_some(), "seed {seed}");
         // A renamed field moves, and an unknown one stays.

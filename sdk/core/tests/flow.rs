@@ -376,6 +376,11 @@ fn step_waits_until_everything_before_it_is_durable() {
 /// Runs `make()` to its end once; then again with a crash instead of each flush in turn, and with a suspension after
 /// each flush. Journal, state and outcome must be the same, and no step may run again once it is durable.
 fn survives_every_crash(make: impl Fn() -> World) {
+    survives_every_crash_with(1, make);
+}
+
+/// Like [`survives_every_crash`], for a flow that starts `joined_steps` together.
+fn survives_every_crash_with(joined_steps: usize, make: impl Fn() -> World) {
     take_ran();
     let mut reference = make();
     assert_eq!(reference.run(), Ended::Done);
@@ -394,7 +399,7 @@ fn survives_every_crash(make: impl Fn() -> World) {
         assert_eq!(world.state, reference.state);
         assert_eq!(world.entries(), reference.entries());
         let lost = before.len() + after.len() - once.len();
-        assert!(lost <= 1, "more than the step under way ran again: {before:?} {after:?}");
+        assert!(lost <= joined_steps, "more than the steps under way ran again: {before:?} {after:?}");
         crash += 1;
     }
     assert!(crash >= 2);
@@ -410,7 +415,7 @@ fn survives_every_crash(make: impl Fn() -> World) {
 fn crash_at_every_flush_and_replay() {
     survives_every_crash(|| World::new::<Order>("three", Bytes::new()));
     survives_every_crash(|| answering("everything", json("tea")));
-    survives_every_crash(|| answering("branches", Bytes::new()));
+    survives_every_crash_with(2, || answering("branches", Bytes::new()));
     survives_every_crash(|| answering("helper_with_self", Bytes::new()));
     survives_every_crash(|| World::new::<Order>("in_time", Bytes::new()));
     survives_every_crash(|| World::new::<Order>("fails_late", Bytes::new()));

@@ -20,6 +20,7 @@ mod handlers;
 mod hash_order;
 #[cfg(feature = "http")]
 mod http;
+mod joins;
 mod machine;
 mod meanings;
 mod non_finite;

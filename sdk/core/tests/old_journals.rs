@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use abide::host::is_record;
 use abide::prelude::*;
 use abide::{Limit, Log, Map};
+use abide_model::collection::ReadEntries;
 use abide_model::command::Next;
 use abide_model::permit::PermitRequest;
 use abide_model::protocol::{
@@ -485,4 +486,63 @@ fn restart_after_a_cleared_field_stores_the_other_changes() {
     signal(&mut world, "end");
     assert_eq!(world.run(), Ended::Done);
     assert_eq!(world.state["hits"], "1");
+}
+
+const JOBS: u32 = 200;
+
+#[object]
+struct Backlog {
+    jobs: Map<u32, u32>,
+}
+
+impl Backlog {
+    fn add_jobs(&mut self) {
+        self.jobs.extend((0..JOBS).map(|job| (job, job)));
+    }
+}
+
+#[handlers]
+impl Backlog {
+    async fn pop_each(&mut self, cx: &mut Flow) -> Result<u32, Terminal> {
+        self.add_jobs();
+        cx.sleep(Duration::from_secs(1)).await?;
+        let mut sum = 0;
+        for _ in 0..JOBS {
+            let (first, _) = self.jobs.iter().next().unwrap();
+            sum += self.jobs.remove(&first).unwrap();
+        }
+        self.jobs.clear();
+        cx.signal::<()>("done").await?;
+        Ok(sum)
+    }
+
+    /// Reads the map from its start, as `pop_each` did in earlier releases.
+    async fn read_from_start(&mut self, cx: &mut Flow) -> Result<u32, Terminal> {
+        self.add_jobs();
+        cx.sleep(Duration::from_secs(1)).await?;
+        let mut sum = 0;
+        for (job, _) in Vec::from_iter(self.jobs.iter()) {
+            sum += self.jobs.remove(&job).unwrap();
+        }
+        self.jobs.clear();
+        cx.signal::<()>("done").await?;
+        Ok(sum)
+    }
+}
+
+#[test]
+fn pops_skip_removed_entries_and_replay_a_journal_that_did_not() {
+    for first_handler in ["pop_each", "read_from_start"] {
+        let mut world = World::new::<Backlog>(first_handler, json(()));
+        assert!(matches!(world.run(), Ended::Waiting(_)));
+
+        let reads = world.journal.iter().map(JournalRow::message).filter(|read| read.code == Code::READ_ENTRIES);
+        let entries: usize = reads.map(|read| read.decode::<ReadEntries>().unwrap().answer.entries.len()).sum();
+        assert!(entries < 16 * JOBS as usize, "{entries}");
+
+        signal(&mut world, "done");
+        world.deploy::<Backlog>("pop_each");
+        assert_eq!(world.run(), Ended::Done);
+        assert_eq!(world.outcome, Some(Ok((0..JOBS).sum::<u32>().to_string())));
+    }
 }

@@ -133,7 +133,7 @@ export class Outbox {
       return { id, service, key, handler, input, label, ...(error && { error }), ...(delayedBy && { delayedBy }) };
     });
     // React renders again whenever it receives another array.
-    if (stringify(actions) !== stringify(this.#actions)) {
+    if (summarize(actions) !== summarize(this.#actions)) {
       this.#actions = actions;
       this.#changes.dispatchEvent(new Event("change"));
     }
@@ -183,6 +183,8 @@ export class Outbox {
    */
   async #deliver(action) {
     const { id } = action;
+    // The listeners share the `input` of `action`, and their changes to it must not reach the request.
+    const call = this.#store.readCall(id) ?? action;
     const controller = this.#transport.begin(undefined);
     const { signal } = controller;
     this.#delivery = { id, controller };
@@ -199,7 +201,7 @@ export class Outbox {
 
       try {
         // The outbox repeats the request itself, so that each attempt follows a check of the storage.
-        const value = await this.#transport.request({ ...this.#requestOf(action, signal), attempts: 1, retryAge });
+        const value = await this.#transport.request({ ...this.#requestOf(call, signal), attempts: 1, retryAge });
         this.#store.remove(id);
         this.#takeResult(id)?.resolve(value);
         break;
@@ -242,6 +244,11 @@ class ActionStore {
   #urls;
   /** The progress that a full storage has refused. @type {Map<string, types.ActionProgress>} */
   #unstored = new Map();
+  /**
+   * The calls of the latest `load`, with the sizes of their JSON. A call never changes, so it is parsed once.
+   * @type {Map<string, { call: types.StoredAction, bytes: number }>}
+   */
+  #parsed = new Map();
 
   /**
    * @param {types.OutboxStorage | undefined} storage
@@ -259,9 +266,13 @@ class ActionStore {
   load() {
     /** @type {types.StoredAction[]} */
     const actions = [];
+    const earlier = this.#parsed;
+    this.#parsed = new Map();
     for (const id of this.#listIds()) {
-      const call = this.#readCall(id);
-      if (call && this.#isOwn(call)) actions.push({ ...call, id, progress: this.progressOf(id) });
+      const parsed = earlier.get(id) ?? this.#parse(id);
+      if (!parsed) continue;
+      this.#parsed.set(id, parsed);
+      if (this.#isOwn(parsed.call)) actions.push({ ...parsed.call, progress: this.progressOf(id) });
     }
     // Two tabs may have chosen the same position.
     return actions.sort((a, b) => a.position - b.position || (a.id < b.id ? -1 : 1));
@@ -276,7 +287,9 @@ class ActionStore {
       throw new RefusedError(`the outbox is full: it holds at most ${ACTIONS_MAX} unsent actions`, { status: 429 });
     }
     const text = String(stringify({ ...call, urls: this.#urls, position: (actions.at(-1)?.position ?? 0) + 1 }));
-    if (countBytes(stringify(actions) + text) > MEBIBYTES_MAX * 2 ** 20) {
+    let bytes = countBytes(text + JSON.stringify(actions.map(({ progress }) => progress)));
+    for (const action of actions) bytes += this.#parsed.get(action.id)?.bytes ?? 0;
+    if (bytes > MEBIBYTES_MAX * 2 ** 20) {
       throw new RefusedError(`this is too large for the outbox: it holds ${MEBIBYTES_MAX} MiB in all`, { status: 413 });
     }
 
@@ -287,6 +300,14 @@ class ActionStore {
       this.remove(id);
       throw new RefusedError("the storage of the outbox is full or blocked", { status: 507, cause });
     }
+  }
+
+  /**
+   * Returns a copy of a call that no list shares.
+   * @param {string} id
+   */
+  readCall(id) {
+    return this.#parse(id)?.call;
   }
 
   /**
@@ -323,7 +344,7 @@ class ActionStore {
   /** Removes this cluster's actions, and all damaged items. */
   clear() {
     for (const id of this.#listIds()) {
-      const call = this.#readCall(id);
+      const call = this.readCall(id);
       if (!call || this.#isOwn(call)) this.remove(id);
     }
   }
@@ -332,20 +353,26 @@ class ActionStore {
   #listIds() {
     const storage = this.#storage;
     const keys = Array.from({ length: storage?.length ?? 0 }, (_, index) => storage?.key(index) ?? "");
-    const ids = new Set();
-    for (const key of keys.filter((key) => key.startsWith(this.#prefix))) {
-      const id = key.slice(this.#prefix.length).replace(PROGRESS_SUFFIX, "");
+    const names = keys.filter((key) => key.startsWith(this.#prefix)).map((key) => key.slice(this.#prefix.length));
+    const ids = new Set(names.filter((name) => !name.endsWith(PROGRESS_SUFFIX)));
+    for (const name of names) {
+      const id = name.replace(PROGRESS_SUFFIX, "");
+      if (ids.has(id)) continue;
       if (storage?.getItem(this.#prefix + id) === null) this.remove(id);
       else ids.add(id);
     }
-    return /** @type {Set<string>} */ (ids);
+    return ids;
   }
 
-  /** @param {string} id */
-  #readCall(id) {
+  /**
+   * Returns `undefined` for a damaged item.
+   * @param {string} id
+   */
+  #parse(id) {
     const text = this.#storage?.getItem(this.#prefix + id) ?? undefined;
     const call = /** @type {types.StoredAction | undefined} */ (parseIfValid(text));
-    return Array.isArray(call?.urls) && Number.isInteger(call.position) ? call : undefined;
+    if (!Array.isArray(call?.urls) || !Number.isInteger(call.position)) return undefined;
+    return { call: { ...call, id }, bytes: countBytes(text) };
   }
 
   /**
@@ -372,6 +399,14 @@ function findStorage() {
   } catch {
     return undefined;
   }
+}
+
+/**
+ * Returns a text that changes whenever the list does. An id stands for its call, which may be large and never changes.
+ * @param {readonly types.Action[]} actions
+ */
+function summarize(actions) {
+  return JSON.stringify(actions.map(({ id, error, delayedBy }) => [id, error, delayedBy]));
 }
 
 /** @param {types.StoredAction} action */

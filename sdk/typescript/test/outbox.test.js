@@ -315,6 +315,29 @@ test("action_beyond_a_limit_or_without_an_address_is_refused_unstored", async (t
   assert.equal(outbox.actions.length, 100);
 });
 
+test("backlog_parses_and_encodes_each_input_a_fixed_number_of_times", async (t) => {
+  const { ingress, openTab } = await startBrowser(t);
+  const { say } = openTab();
+  const [parse, stringify] = [t.mock.method(JSON, "parse"), t.mock.method(JSON, "stringify")];
+  const results = Array.from({ length: 20 }, (_, number) => say(`message ${number}.`).result);
+  for (const result of results) {
+    (await ingress.next()).respond(200, "1");
+    await result;
+  }
+
+  const hasLast = (/** @type {string | undefined} */ text) => text?.includes("message 19.");
+  assert.ok(parse.mock.calls.filter((call) => hasLast(call.arguments[0])).length <= 3);
+  assert.ok(stringify.mock.calls.filter((call) => hasLast(call.result)).length <= 4);
+});
+
+test("listener_that_changes_an_input_changes_no_request", async (t) => {
+  const { ingress, openTab } = await startBrowser(t);
+  const { outbox, say } = openTab();
+  outbox.subscribe((actions) => actions.forEach(({ input }) => /** @type {number[]} */ (input).sort()));
+  say([2, 1]);
+  assert.equal((await ingress.next()).body, "[2,1]");
+});
+
 test("full_storage_refuses_new_actions_and_still_records_attempts", async (t) => {
   const { ingress, storage, openTab } = await startBrowser(t);
   const before = openTab();

@@ -1,12 +1,13 @@
 //! The task of one attempt.
 
 use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use abide_model::command::{Append, AttemptFailed, Body, FlowMessage, HandlerForm, Next, Outcome, OutcomeKind};
+use abide_model::command::{Append, AttemptFailed, Body, FlowMessage, HandlerForm, Next, Outcome, OutcomeKind, Target};
 use abide_model::error::{JOURNAL_MISMATCH, TOO_LARGE};
 use abide_model::handover::{DrainMode, InterruptReason, InterruptedSteps, OpenSteps};
 use abide_model::hold::{CodePhase, Hold};
@@ -61,8 +62,7 @@ pub(super) struct AttemptTask<P> {
     attempt: u32,
     /// Failed attempts since the last stored entry.
     failures: u32,
-    service: String,
-    handler: String,
+    pub(super) target: Rc<Target>,
     /// The version of the code that runs.
     version: String,
     /// Whether the log has pinned the invocation to `version`.
@@ -85,6 +85,16 @@ pub(super) struct AttemptTask<P> {
     replayed: u32,
     alarm: Option<Box<RetryAlarm>>,
     retries: Option<RetryReport>,
+}
+
+/// The state that lasts from one poll of the attempt to the next.
+struct PollState {
+    idle_timer: IdleTimer,
+    halt: Halt,
+    review: ReviewTimer,
+    probe: TokioProbe,
+    /// Whether the task has not yielded since it polled the code. Any wake since then leads to another poll of the task.
+    has_just_polled: bool,
 }
 
 /// The result of polling the attempt.
@@ -131,8 +141,7 @@ impl<P: Port> AttemptTask<P> {
             incarnation: start.work.incarnation,
             attempt: start.attempt,
             failures: start.failures,
-            service: start.work.target.service.clone(),
-            handler: start.work.target.handler.clone(),
+            target: Rc::new(target.clone()),
             version,
             is_pinned: start.version.is_some(),
             is_remote,
@@ -177,12 +186,15 @@ impl<P: Port> AttemptTask<P> {
     }
 
     /// Polls the attempt to its end.
-    pub(super) async fn run(mut self, slot: &AttemptSlot) {
-        let mut idle_timer =
-            IdleTimer::new(self.env.settings.suspend_after, self.weight.as_ref().and_then(Weight::contention));
-        let mut halt = Halt::default();
-        let mut review = ReviewTimer::default();
-        let mut probe = TokioProbe::default();
+    pub(super) async fn run(&mut self, slot: &AttemptSlot) {
+        let contention = self.weight.as_ref().and_then(Weight::contention);
+        let mut state = PollState {
+            idle_timer: IdleTimer::new(self.env.settings.suspend_after, contention),
+            halt: Halt::default(),
+            review: ReviewTimer::default(),
+            probe: TokioProbe::default(),
+            has_just_polled: false,
+        };
         loop {
             let alive = || slot.is_alive();
             let mut silence = SilenceWatch::default();
@@ -195,7 +207,7 @@ impl<P: Port> AttemptTask<P> {
                 }
                 // Other handlers run on this thread between two polls.
                 let _ = take_caller_read();
-                let polled = poll(slot, &self.env, &mut idle_timer, &mut halt, &mut review, &mut probe, cx);
+                let polled = poll(slot, &self.env, &mut state, cx);
                 if let Some(owner) = self.owner.as_mut().filter(|_| take_caller_read()) {
                     owner.note_caller_read();
                 }
@@ -219,13 +231,16 @@ impl<P: Port> AttemptTask<P> {
                     submit_with_retries(&self.env, slot.reference.defer(&hold), alive).await;
                     return;
                 }
-                PollOutcome::Pending(messages) => match self.append(slot, messages).await {
-                    Appended::Yes => {}
-                    Appended::GivenUp => return,
-                    Appended::Failed(failure, next) => {
-                        return self.fail(fault_of(failure), next, alive).await;
+                PollOutcome::Pending(messages) => {
+                    let (appended, has_yielded) = note_yields(pin!(self.append(slot, messages))).await;
+                    match appended {
+                        Appended::Yes => state.has_just_polled = !has_yielded,
+                        Appended::GivenUp => return,
+                        Appended::Failed(failure, next) => {
+                            return self.fail(fault_of(failure), next, alive).await;
+                        }
                     }
-                },
+                }
                 PollOutcome::Done(messages) => {
                     if let Appended::Failed(failure, next) = self.append(slot, messages).await {
                         self.fail(fault_of(failure), next, alive).await;
@@ -240,11 +255,11 @@ impl<P: Port> AttemptTask<P> {
                     if self.suspend(slot, awaiting) {
                         return;
                     }
-                    idle_timer.restart();
+                    state.idle_timer.restart();
                 }
                 PollOutcome::Failed { messages, failure, next } => {
                     // A halt withholds events from the code.
-                    self.take_retries(slot, if halt.has_begun() { self.replayed } else { slot.seen() });
+                    self.take_retries(slot, if state.halt.has_begun() { self.replayed } else { slot.seen() });
                     let next = match self.append(slot, messages).await {
                         Appended::Yes => next,
                         Appended::GivenUp => return,
@@ -277,7 +292,7 @@ impl<P: Port> AttemptTask<P> {
     /// This warning has no budget, because an operator may have to check each repeated effect.
     fn log_interruption(&self, steps: Option<&OpenSteps>) {
         if steps.is_some() {
-            let target = format_args!("{}/{}", self.service, self.handler);
+            let target = format_args!("{}/{}", self.target.service, self.target.handler);
             tracing::warn!(%target, invocation = %self.id, "{}", InterruptReason::Stopped.sentence(steps));
         }
     }
@@ -285,8 +300,8 @@ impl<P: Port> AttemptTask<P> {
     fn report_held_steps(&self, slot: &AttemptSlot) {
         let steps = slot.attempt.borrow().as_ref().and_then(|attempt| attempt.open_steps());
         if steps.is_some() {
-            let service = self.service.clone();
-            let handler = self.handler.clone();
+            let service = self.target.service.clone();
+            let handler = self.target.handler.clone();
             let interrupted =
                 InterruptedSteps { invocation: self.id, service, handler, reason: InterruptReason::Held, steps };
             self.env.settings.containment.interruptions().record(interrupted, self.env.now());
@@ -380,7 +395,7 @@ impl<P: Port> AttemptTask<P> {
     async fn pin(&mut self, slot: &AttemptSlot) -> bool {
         let has_begun = slot.attempt.borrow().as_ref().is_some_and(|attempt| attempt.has_begun());
         // Never pin to a deployment that was removed meanwhile.
-        let is_registered = self.env.code(&self.service, &self.handler, Some(&self.version)).is_ok();
+        let is_registered = self.env.code(&self.target.service, &self.target.handler, Some(&self.version)).is_ok();
         if self.is_pinned || !has_begun || !is_registered {
             return true;
         }
@@ -395,7 +410,7 @@ impl<P: Port> AttemptTask<P> {
         self.journal_bytes += messages.iter().map(|message| journal_entry_bytes(&message.payload)).sum::<u64>();
         if (before..self.journal_bytes).contains(&JOURNAL_BYTES_WARNED) {
             let id = self.id;
-            let target = format_args!("{}/{}", self.service, self.handler);
+            let target = format_args!("{}/{}", self.target.service, self.target.handler);
             tracing::warn!(
                 %target,
                 bytes = self.journal_bytes,
@@ -466,14 +481,14 @@ impl<P: Port> AttemptTask<P> {
     fn append_of(&self, messages: Vec<FlowMessage>, seen: u32) -> Append {
         // The current code decides, so a flow on a kept version cannot create duplicates.
         let is_checked = messages.iter().any(|message| message.code() == Code::SET_STATE);
-        let service = is_checked.then(|| self.env.service(&self.service)).flatten();
+        let service = is_checked.then(|| self.env.service(&self.target.service)).flatten();
         let mut unique = service.map(|service| service.unique.clone()).unwrap_or_default();
         unique.retain(|index| messages.iter().any(|message| is_chosen_value(message, index)));
         // A later version may still repair a flow whose steps have only failed.
         let has_only_failures = !messages.is_empty() && messages.iter().all(|it| it.code() == Code::STEP_FAILED);
         let writes_promise = messages.iter().any(|it| matches!(it.code(), Code::GET_PROMISE | Code::COMPLETE_PROMISE));
         Append {
-            early_promise_ms: if writes_promise { self.env.early_promise_ms(&self.service) } else { 0 },
+            early_promise_ms: if writes_promise { self.env.early_promise_ms(&self.target.service) } else { 0 },
             unique,
             id: Bytes::copy_from_slice(&self.id.to_bytes()),
             term: self.term,
@@ -543,7 +558,7 @@ impl<P: Port> AttemptTask<P> {
     }
 
     fn log(&self, stage: RequestStage) {
-        stage.log_named(self.id, &self.service, &self.handler);
+        stage.log_named(self.id, &self.target.service, &self.target.handler);
     }
 
     /// Warns of the 1st, 10th, 100th and so on failed attempt, within the budget of the handler.
@@ -555,7 +570,7 @@ impl<P: Port> AttemptTask<P> {
             Next::Fail(_) => "it fails".to_owned(),
         };
         let id = self.id;
-        let target = format_args!("{}/{}", self.service, self.handler);
+        let target = format_args!("{}/{}", self.target.service, self.target.handler);
         let failure = failure.message.as_str();
         if failures == 10_u32.pow(failures.ilog10())
             && let Some(omitted) = self.env.settings.containment.warnings().admit(target.to_string(), self.env.now())
@@ -576,10 +591,10 @@ impl<P: Port> AttemptTask<P> {
 
     /// Returns the decision of the handler's retry policy for one more failure.
     fn policy(&self) -> Next {
-        let service = self.env.code(&self.service, &self.handler, Some(&self.version)).ok();
+        let service = self.env.code(&self.target.service, &self.target.handler, Some(&self.version)).ok();
         let handler = service.as_deref().and_then(|service| {
             let handlers = &service.executable.descriptor().handlers;
-            let number = handlers.iter().position(|handler| handler.name == self.handler)?;
+            let number = handlers.iter().position(|handler| handler.name == self.target.handler)?;
             Some((service, number))
         });
         self.env.next(handler, self.failures + 1)
@@ -618,16 +633,22 @@ enum Appended {
     Failed(Failure, Option<Next>),
 }
 
+/// Returns the output of `future`, and whether the task has yielded meanwhile.
+async fn note_yields<F: Future>(mut future: Pin<&mut F>) -> (F::Output, bool) {
+    let mut has_yielded = false;
+    let noted = poll_fn(|cx| {
+        let polled = future.as_mut().poll(cx);
+        has_yielded |= polled.is_pending();
+        polled
+    });
+    let output = noted.await;
+    (output, has_yielded)
+}
+
 /// Delivers pending events to the attempt and polls user code.
-fn poll<P: Port>(
-    slot: &AttemptSlot,
-    env: &Env<P>,
-    idle_timer: &mut IdleTimer,
-    halt: &mut Halt,
-    review: &mut ReviewTimer,
-    probe: &mut TokioProbe,
-    cx: &mut Context<'_>,
-) -> Poll<PollOutcome> {
+fn poll<P: Port>(slot: &AttemptSlot, env: &Env<P>, state: &mut PollState, cx: &mut Context<'_>) -> Poll<PollOutcome> {
+    let PollState { idle_timer, halt, review, probe, has_just_polled } = state;
+    let has_just_polled = std::mem::take(has_just_polled);
     let containment = &env.settings.containment;
     if !slot.waker.borrow().as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
         *slot.waker.borrow_mut() = Some(cx.waker().clone());
@@ -637,23 +658,32 @@ fn poll<P: Port>(
     let mut finding = ready!(probe.poll_finding());
     let step = halt.poll(containment.holds().find_lasting(|| slot.site()), cx);
     let events = match step {
-        HaltStep::Run => std::mem::take(&mut *slot.events.borrow_mut()),
-        HaltStep::FinishSteps => Default::default(),
+        HaltStep::Run => slot.events.borrow().len(),
+        HaltStep::FinishSteps => 0,
         HaltStep::Stop(hold) => return Poll::Ready(PollOutcome::Held(hold)),
     };
-    if slot.lease.as_ref().is_some_and(|lease| !lease.enter(events.len())) {
+    if slot.lease.as_ref().is_some_and(|lease| !lease.enter(events)) {
         return Poll::Ready(PollOutcome::Gone);
     }
-    if !events.is_empty() {
+    if events > 0 {
         idle_timer.restart();
         finding = None;
     }
-    let _entered = marker::enter(slot.site(), CodePhase::Flow);
     let may_postpone = slot.drain_mode.get().is_some() || containment.step_times().is_stopping();
+    if has_just_polled && events == 0 && !may_postpone && attempt.awaits_commit() {
+        halt.is_busy = false;
+        if let Some(lease) = &slot.lease {
+            lease.rest();
+        }
+        return Poll::Pending;
+    }
+
+    let _entered = marker::enter(slot.site(), CodePhase::Flow);
     let is_review_due = may_postpone && review.is_due();
     let mut progress = catch(|| {
-        for events in events {
-            match events {
+        for _ in 0..events {
+            let Some(event) = slot.events.borrow_mut().pop_front() else { break };
+            match event {
                 JournalEvent::Notified { index, entry } => attempt.notify(index, entry),
                 JournalEvent::Appended if slot.is_flushed() => attempt.committed(),
                 JournalEvent::Appended => {}
@@ -665,12 +695,12 @@ fn poll<P: Port>(
         if is_review_due {
             attempt.review_steps();
         }
-        without_replays(|| attempt.poll(cx))
+        without_replays(|| attempt.advance(cx))
     });
     if may_postpone && progress.is_ok() && attempt.has_waiting_steps() {
         review.arm(is_review_due, cx);
     }
-    let is_waiting = matches!(&progress, Ok(Progress::Pending { messages, waiting: Some(_) }) if messages.is_empty());
+    let is_waiting = matches!(&progress, Ok(Progress::Pending { messages, waiting: Some(()) }) if messages.is_empty());
     let frees_key = is_waiting && attempt.frees_key();
     let mut is_idle = is_waiting
         && !halt.has_begun()
@@ -681,7 +711,7 @@ fn poll<P: Port>(
     if is_idle && progress.is_ok() && attempt.may_poll_foreign_future() {
         match finding {
             None => {
-                progress = probe.begin(cx.waker(), |cx| catch(|| attempt.poll(cx)));
+                progress = probe.begin(cx.waker(), |cx| catch(|| attempt.advance(cx)));
                 is_idle = false;
             }
             Some(ForeignWait::Tokio) => {
@@ -706,8 +736,8 @@ fn poll<P: Port>(
         // A suspension would count the undelivered events as seen.
         _ if is_quiet && halt.has_begun() => Poll::Pending,
         Err(panic) => Poll::Ready(PollOutcome::Panicked { messages: attempt.salvage(), panic }),
-        Ok(Progress::Pending { messages, waiting: Some(awaiting) }) if messages.is_empty() => {
-            if is_idle {
+        Ok(Progress::Pending { messages, waiting: Some(()) }) if messages.is_empty() => {
+            if is_idle && let Some(awaiting) = attempt.waiting() {
                 Poll::Ready(PollOutcome::Idle(awaiting))
             } else {
                 Poll::Pending

@@ -24,7 +24,7 @@ use abide_model::trace::SpanOutcome;
 use abide_model::view::ReadError;
 use prost::Message as _;
 
-use crate::decoded::{DecodedFlow, StepEntry};
+use crate::decoded::StepEntry;
 use crate::history;
 use crate::rule::complete::{EndCause, Record};
 use crate::rule::index::unique;
@@ -73,8 +73,8 @@ type StepResult = Result<Result<AppendStep, Violation>, ReadError>;
 
 pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> {
     let Some(id) = InvocationId::from_bytes(&append.id) else { return Ok(()) };
-    let Some(flow) = txn.flow_before(id)? else { return Ok(()) };
-    let DecodedFlow { row, last_step, .. } = *flow;
+    let Some(mut flow) = txn.flow_before(id)? else { return Ok(()) };
+    let row = flow.row;
     // An attempt that was replaced can still be running, on this leader or on an earlier one (invariant I8).
     let is_current = row.attempt == append.attempt
         && row.is_incarnation(append.incarnation)
@@ -101,7 +101,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> 
         exclusive,
         state_changed: false,
         seen: append.seen,
-        last_step,
+        last_step: flow.last_step,
         early_promise_ms: if may_be_early { append.early_promise_ms } else { 0 },
         output: None,
         release: None,
@@ -133,7 +133,7 @@ pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> 
     // Number of coming messages that are known to fit the limit of the state.
     let mut checked = 0;
     loop {
-        if checked == 0 {
+        if checked == 0 && attempt.object.is_some() {
             checked = quota::state_change_len(messages.as_slice());
             let writes = &messages.as_slice()[..checked];
             let mut failure = quota::state_excess(txn, &attempt, writes)?;
@@ -160,7 +160,9 @@ pub(super) fn apply(txn: &mut Txn<'_>, append: Append) -> Result<(), ReadError> 
         }
     }
     state::publish(txn, &attempt)?;
-    txn.continue_flow(id, attempt.row, attempt.last_step);
+    flow.row = attempt.row;
+    flow.last_step = attempt.last_step;
+    txn.continue_flow(flow);
     txn.emit(Effect::Appended { invocation: id, attempt: append.attempt });
     Ok(())
 }

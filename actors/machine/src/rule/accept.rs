@@ -83,22 +83,24 @@ fn accept_with(
     when_full: WhenFull,
 ) -> Result<(), ReadError> {
     let planned_repeat = invoke.repeat.take();
-    let (id, target) = match validate(&invoke, txn.sizes()) {
-        Ok((id, target)) => (id, target.clone()),
+    let id = match validate(&invoke, txn.sizes()) {
+        Ok((id, _)) => id,
         Err(failure) => return refuse(txn, request, &invoke, failure),
     };
+    let target = invoke.target.as_ref().expect("the request was validated");
     if answer_if_known(txn, request, id, &invoke)? {
         return Ok(());
     }
     if let Some(rule) = &invoke.timer_rule {
         if rule.repeats {
+            let target = target.clone();
             return repeating_timer::set(txn, id, invoke, target);
         }
-        if named_timer::is_unchanged(txn, &invoke, &target)? {
+        if named_timer::is_unchanged(txn, &invoke, target)? {
             return Ok(());
         }
     }
-    let is_away = import_source::is_away(txn, &target)?;
+    let is_away = import_source::is_away(txn, target)?;
     if is_away && request != 0 {
         return refuse(txn, request, &invoke, abide_model::import::refusal("the key"));
     }
@@ -107,7 +109,7 @@ fn accept_with(
     // A delayed invocation enters the mailbox only when it is due.
     if !is_delayed
         && when_full == WhenFull::Refuse
-        && let Some(failure) = mailbox_full(txn, &target)?
+        && let Some(failure) = mailbox_full(txn, target)?
     {
         return refuse(txn, request, &invoke, failure);
     }
@@ -122,14 +124,17 @@ fn accept_with(
     }
     txn.emit(Effect::Accepted { request, invocation: id, known: false, execute_at: is_delayed.then_some(due) });
     if invoke.is_timer {
-        named_timer::set(txn, id, &target, invoke.idempotency_key.as_deref())?;
+        named_timer::set(txn, id, target, invoke.idempotency_key.as_deref())?;
     }
     if let Some(workflow) = target.run_object()
         && txn.has_level(level::EARLY_PROMISE_EXPIRY)
     {
         early_promise::remove_outdated(txn, &workflow, invoke.retention_ms)?;
     }
-    transaction_part::store_later(txn, id, &target, &invoke.parts);
+    transaction_part::store_later(txn, id, target, &invoke.parts);
+
+    // Nothing can refuse the request now, so its target moves into the row.
+    let target = invoke.target.take().expect("the request was validated");
     let is_flow = target.form() == Form::Flow && target.part.is_none();
     if is_flow && !is_delayed && first == First::Due && !is_away && !erasure::is_active(txn, &target) {
         return accept_flow(txn, id, invoke, target);
@@ -290,6 +295,9 @@ pub(crate) fn answer_if_known(
     if erasure::remains::answer(txn, request, id, invoke)? {
         return Ok(true);
     }
+    if txn.is_surely_unused(id)? {
+        return Ok(false);
+    }
     // Even a request that retains nothing needs this lookup, because its rows would replace a retained journal.
     let stored = super::id_reuse::result_for(txn, id, invoke)?;
     if is_second_run(txn, id, invoke)? {
@@ -350,7 +358,7 @@ pub(crate) fn record(txn: &mut Txn<'_>, id: InvocationId, invoke: &Invoke, targe
 
 pub(super) fn input_entry(txn: &Txn<'_>, invoke: &Invoke, target: &Target) -> JournalRow {
     let input = Input {
-        headers: invoke.headers.clone(),
+        headers: Vec::new(),
         name: String::new(),
         value: Some(Value { content: invoke.input.clone() }),
         awakeable_token: if txn.has_level(history::AWAKEABLE_TOKENS) {
@@ -360,7 +368,8 @@ pub(super) fn input_entry(txn: &Txn<'_>, invoke: &Invoke, target: &Target) -> Jo
         },
         random_secret: invoke.random_secret,
     };
-    let mut entry = JournalRow::new(RawMessage::new(Code::INPUT, &input), txn.now());
+    let payload = input.encode_with_headers(&invoke.headers);
+    let mut entry = JournalRow::new(RawMessage { code: Code::INPUT, payload }, txn.now());
     // Only native flows have a token.
     if !input.awakeable_token.is_empty() && txn.has_level(history::STEP_RANDOM) {
         entry.set_step_random();

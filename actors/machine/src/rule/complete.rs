@@ -4,11 +4,12 @@ use abide_model::command::{Invoke, Outcome, Target};
 use abide_model::effect::{Effect, Origin};
 use abide_model::id::{InvocationId, Millis, ObjectId};
 use abide_model::idempotency::RequestDigest;
+use abide_model::journal::EncodedEntry;
 use abide_model::protocol::credentials::{self, is_credential, is_secret};
 use abide_model::protocol::{Code, Failure, Input, RawMessage, Value};
 use abide_model::table::{
     CompletionRow, Expiry, ExpiryKey, Failures, InvocationRow, Invocations, JournalRow, Journals, Ready, Status,
-    TimerKey, Timers,
+    Table as _, TimerKey, Timers,
 };
 use abide_model::view::ReadError;
 
@@ -136,7 +137,12 @@ pub(crate) fn end(
 }
 
 fn drop_credentials(txn: &mut Txn<'_>, id: InvocationId) -> Result<(), ReadError> {
-    let Some(mut entry) = txn.get::<Journals>(&(id, 0))? else { return Ok(()) };
+    let Some(stored) = txn.get_raw(&Journals::encode_key(&(id, 0)))? else { return Ok(()) };
+    if !credentials::may_be_in_input(EncodedEntry::parse(&stored)?.payload)? {
+        return Ok(());
+    }
+
+    let mut entry = Journals::decode_value(&stored)?;
     let mut input: Input = entry.message().decode()?;
     if remove_credentials(txn, &mut input) {
         entry.payload = RawMessage::new(Code::INPUT, &input).payload;

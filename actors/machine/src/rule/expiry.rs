@@ -24,8 +24,7 @@ use abide_model::limits::{
 };
 use abide_model::table::key::KeyWriter;
 use abide_model::table::{
-    CompletionRow, Completions, Empty, Erasures, Expiries, Expiry, ExpiryKey, Journals, Objects, Receipts, Results,
-    Table,
+    CompletionRow, Completions, Empty, Erasures, Expiries, Expiry, ExpiryKey, Objects, Receipts, Results, Table,
 };
 use abide_model::view::ReadError;
 use bytes::Bytes;
@@ -297,9 +296,7 @@ pub(crate) fn drop_retained_rows(txn: &mut Txn<'_>, id: InvocationId, row: &Comp
 
 /// Removes the first `len` entries of a journal. Returns the number of rows removed.
 pub(crate) fn drop_journal(txn: &mut Txn<'_>, id: InvocationId, len: u32) -> usize {
-    for index in 0..len {
-        txn.delete::<Journals>(&(id, index));
-    }
+    txn.delete_journal(id, len);
     len as usize
 }
 

@@ -1,9 +1,9 @@
 //! Packs the retained journal of an invocation that ends. Since [`history::PACKED_JOURNALS`].
 
 use abide_model::id::InvocationId;
-use abide_model::journal;
+use abide_model::journal::{self, EncodedEntry};
 use abide_model::quota::JOURNAL_ENTRY_OVERHEAD_BYTES;
-use abide_model::table::{InvocationRow, JournalRow, Journals};
+use abide_model::table::{InvocationRow, JournalRow, Journals, Table as _};
 use abide_model::view::ReadError;
 use bytes::Bytes;
 
@@ -28,18 +28,21 @@ pub(super) fn pack(txn: &mut Txn<'_>, id: InvocationId, row: &InvocationRow) -> 
     if !txn.has_level(history::PACKED_JOURNALS) || !is_packable(txn, len, recorded_bytes) {
         return Ok(in_rows);
     }
-    let mut entries = Vec::with_capacity(len as usize);
+
+    let mut packed = Vec::with_capacity(journal::packed_bytes(len, recorded_bytes) as usize);
     let mut payload_bytes = 0;
     for index in 0..len {
-        let Some(entry) = txn.get::<Journals>(&(id, index))? else { return Ok(in_rows) };
+        let Some(stored) = txn.get_raw(&Journals::encode_key(&(id, index)))? else { return Ok(in_rows) };
+        let entry = EncodedEntry::parse(&stored)?;
         payload_bytes += entry.payload.len() as u64;
         if !is_packable(txn, len, payload_bytes) {
             return Ok(in_rows);
         }
-        entries.push(entry);
+        entry.pack_into(&mut packed);
     }
+
     expiry::drop_journal(txn, id, len);
-    Ok(RetainedJournal { len, packed: journal::pack(entries) })
+    Ok(RetainedJournal { len, packed: packed.into() })
 }
 
 /// Retains a journal that has no rows yet and consists of `input`.

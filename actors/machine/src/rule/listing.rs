@@ -34,8 +34,17 @@ pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
         }
         *txn.listed = true;
     }
-    let changed = if txn.may_relist { txn.changed::<Invocations>()? } else { Vec::new() };
-    for (key, before, after) in changed {
+    if txn.may_relist {
+        settle_invocations(txn)?;
+    }
+    if txn.may_have_written::<Completions>() || txn.may_have_written::<Results>() {
+        settle_results(txn)?;
+    }
+    Ok(())
+}
+
+fn settle_invocations(txn: &mut Txn<'_>) -> Result<(), ReadError> {
+    for (key, before, after) in txn.changed::<Invocations>()? {
         if let (Some(before), Some(after)) = (&before, &after)
             && Listing::both_run(before, after)?
             // Older replicas keep the listing when an invocation replaces another.
@@ -47,7 +56,7 @@ pub(crate) fn settle(txn: &mut Txn<'_>) -> Result<(), ReadError> {
         let listing = |row: Option<Bytes>| row.map(|row| Listing::key_of_stored(id, &row)).transpose();
         change(txn, listing(before)?, listing(after)?)?;
     }
-    settle_results(txn)
+    Ok(())
 }
 
 fn settle_results(txn: &mut Txn<'_>) -> Result<(), ReadError> {

@@ -7,14 +7,12 @@
 //! A new leader also sends the stored messages for other partitions in windows of 256 or 8 MiB, one per
 //! acknowledgement.
 
-use abide_model::command::{Form, Priority};
+use abide_model::command::Form;
 use abide_model::effect::Effect;
-use abide_model::id::ObjectId;
 use abide_model::table::{
-    Invocations, Lanes, MailboxPosition, MailboxRow, Mailboxes, Objects, Ready, Schedules, Status, Table, TakeoverRow,
-    Takeovers,
+    Invocations, Lanes, Mailboxes, Objects, Ready, Schedules, Status, Table, TakeoverRow, Takeovers,
 };
-use abide_model::view::{ReadError, RowKey, View as _};
+use abide_model::view::{FirstSlot, ReadError, RowKey, SlotTable, first_slots};
 use bytes::Bytes;
 
 use super::{lease, mailbox, start};
@@ -112,58 +110,31 @@ fn advance(txn: &mut Txn<'_>, from: TakeoverRow, chunk: Chunk) -> Result<(), Rea
     Ok(())
 }
 
-/// A table of mailbox slots.
-trait SlotTable: Table<Value = MailboxRow> {
-    fn split(key: Self::Key) -> (ObjectId, MailboxPosition);
-
-    /// Returns a key between the slots of this lane and those of the next one.
-    fn after_lane(object: ObjectId, class: Priority) -> RowKey;
-}
-
-impl SlotTable for Mailboxes {
-    fn split((object, seq): Self::Key) -> (ObjectId, MailboxPosition) {
-        (object, MailboxPosition { class: Priority::Normal, seq })
-    }
-
-    fn after_lane(object: ObjectId, _: Priority) -> RowKey {
-        Self::encode_key(&(object, u64::MAX))
-    }
-}
-
-impl SlotTable for Lanes {
-    fn split((object, class, seq): Self::Key) -> (ObjectId, MailboxPosition) {
-        (object, MailboxPosition { class, seq })
-    }
-
-    fn after_lane(object: ObjectId, class: Priority) -> RowKey {
-        Self::encode_key(&(object, class, u64::MAX))
-    }
-}
-
 /// Offers each turn that holds its key to the host, which loads the rest of the mailbox. Returns the position of the
 /// next chunk.
 fn offer_turns<T: SlotTable>(txn: &mut Txn<'_>, from: &[u8], chunk: Chunk) -> Result<Option<Bytes>, ReadError> {
+    // One further lane shows whether another chunk must follow.
+    let limit = if chunk == Chunk::Whole { usize::MAX } else { CHUNK_ROWS_MAX + 1 };
+    let lanes = first_slots::<T>(txn.view_before(), from, &T::whole().1, limit)?;
+
     let mut from = RowKey::from(from);
-    let mut rows = 0;
     let mut bytes = 0;
-    // Mailboxes can be very long, so each scan reads one slot and skips to the next lane.
-    while let Some((key, slot)) = txn.view_before().first::<T>(&from, &T::whole().1)? {
+    for (rows, FirstSlot { object, position: place, slot, lane_end }) in lanes.into_iter().enumerate() {
         if chunk.is_full(rows, bytes) {
             return Ok(position(&from));
         }
-        rows += 1;
-        let (object, place) = T::split(key);
-        from = T::after_lane(object.clone(), place.class);
-        if txn.get::<Objects>(&object)?.and_then(|row| row.holder()) != Some(place) {
-            continue;
-        }
+        from = lane_end;
+
         let id = mailbox::read(&object, &slot)?;
         let row = txn
             .get::<Invocations>(&id)?
             .ok_or_else(|| ReadError(format!("invocation {id} is in the mailbox of {object} but has no row")))?;
         let is_turn = row.target.as_ref().is_some_and(|target| target.form() == Form::Turn);
-        // Flows and retried turns restart through their ready rows.
-        if is_turn && matches!(row.status, Some(Status::Queued(_))) {
+        // Flows and retried turns restart through their ready rows, so their objects need no read.
+        if is_turn
+            && matches!(row.status, Some(Status::Queued(_)))
+            && txn.get::<Objects>(&object)?.and_then(|row| row.holder()) == Some(place)
+        {
             let work = start::work(txn, id, &row)?;
             bytes += work.input.len();
             txn.emit(match chunk {

@@ -1,8 +1,13 @@
 //! The work of a command does not grow with the history of a table.
 
+use std::cell::Cell;
+use std::ops::ControlFlow;
+
 use abide_model::command::{Body, Command, Invoke, OutboxAck, Turn};
 use abide_model::limits::LETTERS_MAX;
-use abide_model::testing::CountingView;
+use abide_model::table::{Mailboxes, Objects, Table as _};
+use abide_model::testing::{CountingView, MemoryView};
+use abide_model::view::{RawView, ReadError};
 use bytes::Bytes;
 
 use super::quotas::{delivery, invalid};
@@ -14,6 +19,49 @@ fn apply(rows: &mut CountingView, machine: &mut Machine, body: Body) -> usize {
     let writes = machine.apply(rows, Command::new(body)).unwrap().writes;
     rows.write(writes);
     rows.take_visited()
+}
+
+/// Counts the reads and scans that begin in the tables of mailboxes and objects. Each costs a store a seek.
+struct SeekCounter<'a> {
+    rows: &'a MemoryView,
+    seeks: Cell<usize>,
+}
+
+impl SeekCounter<'_> {
+    fn count(&self, key: &[u8]) {
+        self.seeks.set(self.seeks.get() + usize::from([Mailboxes::TAG, Objects::TAG].contains(&key[0])));
+    }
+}
+
+impl RawView for SeekCounter<'_> {
+    fn get_raw(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        self.count(key);
+        self.rows.get_raw(key)
+    }
+
+    fn scan_raw(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &Bytes) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
+        self.count(from);
+        self.rows.scan_raw(from, to, visit)
+    }
+}
+
+#[test]
+fn new_leader_passes_the_keys_of_sleeping_flows_with_one_seek() {
+    let mut world = World::new();
+    for n in 0..20 {
+        let flow = world.start_flow(n, flow_on(&n.to_string()));
+        world.append(flow, vec![sleep(60_000, 1), suspend(&[1], &[])]);
+        assert_eq!(world.status(flow), "suspended");
+    }
+
+    let view = SeekCounter { rows: &world.rows, seeks: Cell::new(0) };
+    world.machine.apply(&view, Command::new(lead(2))).unwrap();
+    assert_eq!(view.seeks.get(), 1);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use abide_model::table::{InvocationRow, Invocations, JournalRow, Status, Table a
 use abide_model::view::{ReadError, WriteOp};
 
 use super::Txn;
-use crate::decoded::{DecodedFlow, StepEntry};
+use crate::decoded::DecodedFlow;
 
 impl Txn<'_> {
     /// Inserts the row of a new invocation whose first attempt is due.
@@ -13,7 +13,7 @@ impl Txn<'_> {
         let stored = Invocations::encode_value(&row);
         self.writes.add(Invocations::encode_key(&id), WriteOp::Insert(stored.clone()));
         self.may_relist = true;
-        self.decoded.keep(DecodedFlow { id, row, input: Some(input), last_step: None, stored });
+        self.decoded.keep(Box::new(DecodedFlow { id, row, input: Some(input), last_step: None, stored }));
     }
 
     /// Returns an invocation as it was before this command.
@@ -32,10 +32,11 @@ impl Txn<'_> {
     }
 
     /// Writes the row of a flow that ran before this command and still runs. Its listing stays as it is.
-    pub(crate) fn continue_flow(&mut self, id: InvocationId, row: Box<InvocationRow>, last_step: Option<StepEntry>) {
-        self.may_relist |= !matches!(row.status, Some(Status::Running(_)));
-        let stored = Invocations::encode_value(&row);
-        self.writes.add(Invocations::encode_key(&id), WriteOp::Put(stored.clone()));
-        self.decoded.keep(DecodedFlow { id, row, input: None, last_step, stored });
+    pub(crate) fn continue_flow(&mut self, mut flow: Box<DecodedFlow>) {
+        self.may_relist |= !matches!(flow.row.status, Some(Status::Running(_)));
+        flow.input = None;
+        flow.stored = Invocations::encode_value(&flow.row);
+        self.writes.add(Invocations::encode_key(&flow.id), WriteOp::Put(flow.stored.clone()));
+        self.decoded.keep(flow);
     }
 }

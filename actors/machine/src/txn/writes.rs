@@ -1,5 +1,6 @@
 //! The net writes of one command, ordered by key.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::ops::Bound;
@@ -70,6 +71,41 @@ impl PendingWrites {
         }
     }
 
+    /// Deletes `keys`, which must ascend. Adds the rows that this command has inserted to `cancelled`.
+    ///
+    /// Each search continues after the previous key, because the keys of a journal differ only in their last bytes.
+    pub(super) fn delete_ascending(
+        &mut self,
+        keys: impl ExactSizeIterator<Item = RowKey>,
+        cancelled: &mut Vec<(RowKey, Bytes)>,
+    ) {
+        if !self.many.is_empty() || self.few.len() + keys.len() > FEW_MAX {
+            cancelled.extend(keys.filter_map(|key| self.add(key, WriteOp::Delete)));
+            return;
+        }
+
+        let mut at = 0;
+        for key in keys {
+            debug_assert!(at == 0 || self.few[at - 1].key < key, "the keys do not ascend");
+            self.tables |= key.first().copied().map_or(0, bit);
+            let mut order = Ordering::Greater;
+            while let Some(write) = self.few.get(at) {
+                order = write.key.cmp(&key);
+                if order.is_ge() {
+                    break;
+                }
+                at += 1;
+            }
+
+            if order.is_ne() {
+                self.few.insert(at, Write { key, op: WriteOp::Delete });
+                at += 1;
+            } else if let Some(inserted) = merge(&mut self.few[at].op, WriteOp::Delete) {
+                cancelled.push((self.few.remove(at).key, inserted));
+            }
+        }
+    }
+
     fn add_to_many(&mut self, key: RowKey, op: WriteOp) -> Option<(RowKey, Bytes)> {
         match self.many.entry(key) {
             Entry::Occupied(mut slot) => merge(slot.get_mut(), op).map(|inserted| (slot.remove_entry().0, inserted)),
@@ -120,7 +156,35 @@ fn merge(earlier: &mut WriteOp, later: WriteOp) -> Option<Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        #[test]
+        fn ascending_deletes_equal_single_ones(
+            earlier in prop::collection::vec((0..60_u8, 0..3_usize), 0..60),
+            deleted in prop::collection::btree_set(0..60_u8, 0..20),
+        ) {
+            let key = |number: u8| RowKey::from(&[number / 20, number][..]);
+            let [mut single, mut together] = [(); 2].map(|()| {
+                let ops = [WriteOp::Insert("a".into()), WriteOp::Put("b".into()), WriteOp::Delete];
+                let mut writes = PendingWrites::default();
+                for (number, op) in &earlier {
+                    writes.add(key(*number), ops[*op].clone());
+                }
+                writes
+            });
+
+            let delete = |number: &u8| single.add(key(*number), WriteOp::Delete);
+            let expected = Vec::from_iter(deleted.iter().filter_map(delete));
+            let mut cancelled = Vec::new();
+            together.delete_ascending(deleted.iter().copied().map(key), &mut cancelled);
+
+            prop_assert_eq!((cancelled, together.tables), (expected, single.tables));
+            prop_assert_eq!(together.into_vec(), single.into_vec());
+        }
+    }
 
     #[test]
     fn writes_of_any_number_are_sorted_and_merged() {

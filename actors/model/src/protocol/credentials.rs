@@ -7,6 +7,8 @@ use std::borrow::Cow;
 use std::fmt;
 
 use crate::protocol::Header;
+use crate::raw::ReadError;
+use crate::wire::{self, WireFields};
 
 /// The names of the standard credential headers, in lower case.
 pub const NAMES: [&str; 3] = ["authorization", "proxy-authorization", "cookie"];
@@ -55,6 +57,11 @@ const URL_HEADERS: &[&str] = &[
 const SECRET_PARAMETERS: &[&str] =
     &["access_token", "api_key", "apikey", "client_secret", "id_token", "jwt", "refresh_token", "token"];
 
+/// The tags of [`super::Input::headers`] and of the fields of a [`Header`].
+pub(super) const HEADERS_TAG: u32 = 1;
+const NAME_TAG: u32 = 1;
+const VALUE_TAG: u32 = 2;
+
 /// Returns whether `name` is one of [`NAMES`].
 #[must_use]
 pub fn is_credential(name: &str) -> bool {
@@ -94,7 +101,7 @@ pub fn mask(headers: &mut [Header]) -> bool {
 /// Returns the URL in `header` with masked `parameters`, or `None` if the header has no URL with any of them.
 #[must_use]
 pub fn masked_query(header: &Header, parameters: &[impl AsRef<str>]) -> Option<String> {
-    if !is_among(original_name(&header.key), URL_HEADERS) {
+    if !holds_url(&header.key) {
         return None;
     }
     let (path, query) = header.value.split_once('?')?;
@@ -106,6 +113,28 @@ pub fn masked_query(header: &Header, parameters: &[impl AsRef<str>]) -> Option<S
     let pairs: Vec<String> =
         query.split('&').map(|pair| masked_pair(pair).unwrap_or_else(|| pair.to_owned())).collect();
     Some(format!("{path}?{}", pairs.join("&")))
+}
+
+/// Returns `false` only if no header of an encoded [`super::Input`] has a secret. It allocates nothing.
+///
+/// # Errors
+/// [`ReadError`] for malformed bytes.
+pub fn may_be_in_input(input: &[u8]) -> Result<bool, ReadError> {
+    let mut fields = WireFields(input);
+    while let Some(header) = fields.find(HEADERS_TAG)? {
+        let name = wire::text(WireFields(header).find(NAME_TAG)?.unwrap_or_default())?;
+        if is_secret(name) {
+            return Ok(true);
+        }
+        if holds_url(name) && WireFields(header).find(VALUE_TAG)?.is_some_and(|url| url.contains(&b'?')) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn holds_url(name: &str) -> bool {
+    is_among(original_name(name), URL_HEADERS)
 }
 
 /// Returns the name that a header had in its Kafka record. Other names stay as they are.
@@ -127,6 +156,21 @@ impl fmt::Debug for Header {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::Input;
+
+    fn may_have_secret(key: &str, value: &str) -> bool {
+        let plain = Header { key: "accept".into(), value: "text/html?".into() };
+        let headers = [plain, Header { key: key.into(), value: value.into() }];
+        may_be_in_input(&Input { random_secret: 7, ..Input::default() }.encode_with_headers(&headers)).unwrap()
+    }
+
+    #[test]
+    fn input_without_secret_names_or_queries_needs_no_decoding() {
+        assert!(!may_have_secret("x-restate-ingress-path", "/Parcel/ship"));
+        assert!(!may_have_secret("", ""));
+        assert!(may_have_secret("Cookie", ""));
+        assert!(may_have_secret("kafka.header.authorization.base64", "a"));
+    }
 
     #[test]
     fn debug_output_masks_credentials() {
@@ -149,6 +193,7 @@ mod tests {
             let mut headers = [Header { key: key.into(), value: value.into() }];
             assert_eq!(mask(&mut headers), value != shown, "{key}");
             assert_eq!(headers[0].value, shown);
+            assert!(value == shown || may_have_secret(key, value), "{key}");
         }
     }
 }

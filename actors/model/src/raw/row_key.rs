@@ -31,6 +31,7 @@ enum KeyRepr {
 }
 
 impl RowKey {
+    #[inline]
     #[must_use]
     pub const fn new() -> Self {
         Self(KeyRepr::Short(0, [0; SHORT]))
@@ -61,6 +62,19 @@ impl RowKey {
         }
         if let KeyRepr::Long(long) = &mut self.0 {
             long.extend_from_slice(bytes);
+        }
+    }
+
+    /// Appends the key to `out`. A short key is copied with its padding, which needs no call and is then cut off.
+    #[inline]
+    pub fn append_to(&self, out: &mut Vec<u8>) {
+        match &self.0 {
+            KeyRepr::Short(len, short) => {
+                let end = out.len() + usize::from(*len);
+                out.extend_from_slice(short);
+                out.truncate(end);
+            }
+            KeyRepr::Long(long) => out.extend_from_slice(long),
         }
     }
 
@@ -171,6 +185,9 @@ mod tests {
             prop_assert_eq!(key(&one) == key(&other), one == other);
             let mut longer = key(&one);
             let joined = [&one[..], &tail].concat();
+            let mut appended = one.clone();
+            key(&tail).append_to(&mut appended);
+            prop_assert_eq!(&appended, &joined);
             longer.extend(&tail);
             prop_assert_eq!(&*longer, &joined[..]);
             prop_assert_eq!(longer.cmp(&key(&other)), joined.cmp(&other));

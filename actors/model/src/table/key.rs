@@ -32,19 +32,30 @@ impl KeyWriter {
     /// A text: `00` becomes `00 FF`, and `00 00` ends it, so that a prefix sorts before its extensions.
     #[inline]
     pub fn text(&mut self, value: &str) {
-        self.text_start(value);
+        self.stored_text(value.as_bytes());
+    }
+
+    /// As [`KeyWriter::text`], for the bytes of a stored text, which need no second validation.
+    #[inline]
+    pub(crate) fn stored_text(&mut self, value: &[u8]) {
+        self.escaped(value);
         self.0.extend(&[0, 0]);
     }
 
     /// The common start of all texts with this prefix. It must be the last part.
     #[inline]
     pub fn text_start(&mut self, value: &str) {
-        if value.as_bytes().contains(&0) {
-            for byte in value.bytes() {
-                self.0.extend(if byte == 0 { &[0, 0xFF] } else { std::slice::from_ref(&byte) });
+        self.escaped(value.as_bytes());
+    }
+
+    #[inline]
+    fn escaped(&mut self, value: &[u8]) {
+        if value.contains(&0) {
+            for byte in value {
+                self.0.extend(if *byte == 0 { &[0, 0xFF] } else { std::slice::from_ref(byte) });
             }
         } else {
-            self.0.extend(value.as_bytes());
+            self.0.extend(value);
         }
     }
 
@@ -64,6 +75,7 @@ impl KeyWriter {
         self.rest(value);
     }
 
+    #[inline]
     #[must_use]
     pub fn finish(self) -> RowKey {
         self.0

@@ -14,10 +14,14 @@ use crate::command::{Outcome, OutcomeKind, Target};
 use crate::id::{InvocationId, Millis};
 use crate::protocol::Failure;
 use crate::raw::{ReadError, RowKey};
+use crate::wire::WireFields;
 
 /// Maximum bytes of the part of a failure message that identifies its cause, and of the prefix searched for that part.
 const PART_MAX: usize = 200;
 const SEARCHED_MAX: usize = 1_000;
+/// The tags of [`CompletionRow::outcome`] and of [`OutcomeKind::Failure`].
+const OUTCOME_TAG: u32 = 2;
+const FAILURE_TAG: u32 = 2;
 
 /// An invocation's status without its details. The tags are persisted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -172,6 +176,12 @@ impl Listing {
     /// # Errors
     /// [`ReadError`] when it does not decode.
     pub fn key_of_stored_completion(invocation: InvocationId, row: &[u8]) -> Result<Option<RowKey>, ReadError> {
+        // Most results are successes, and decoding one would copy its target and its value.
+        let outcome = WireFields(codec::content("completions", row)?).find(OUTCOME_TAG)?.unwrap_or_default();
+        if WireFields(outcome).find(FAILURE_TAG)?.is_none() {
+            return Ok(None);
+        }
+
         let row: EndedPart = codec::decode_part("completions", row)?;
         let listing = Self::ended(invocation, row.target.as_ref(), row.outcome.as_ref(), row.completed_at);
         Ok(listing.as_ref().map(Listings::encode_key))
@@ -383,5 +393,7 @@ mod tests {
         assert_eq!(Listing::key_of_stored_completion(id, &stored).unwrap(), Some(Listings::encode_key(&listing)));
         let fine = CompletionRow { outcome: Some(Outcome::success(Bytes::new())), ..failed };
         assert_eq!(Listing::of_completion(id, &fine), None);
+        let stored = crate::table::Completions::encode_value(&fine);
+        assert_eq!(Listing::key_of_stored_completion(id, &stored).unwrap(), None);
     }
 }

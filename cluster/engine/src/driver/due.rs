@@ -35,6 +35,8 @@ pub(super) const TICK: Duration = Duration::from_millis(50);
 
 pub(super) struct Due {
     tick: Periodic,
+    /// Paces the heartbeats that replace late ticks.
+    extra_heartbeat: Periodic,
     timers: TimerPacer,
     repeating: DueRepeatingTimers,
     schedules: DueSchedules,
@@ -49,6 +51,7 @@ impl Due {
         let Shared { cluster, metrics, settings, .. } = shared;
         Self {
             tick: Periodic::new(TICK, now),
+            extra_heartbeat: Periodic::new(TICK, now),
             timers: TimerPacer::new(now),
             repeating: DueRepeatingTimers::new(runner.clone()),
             schedules: DueSchedules::new(runner, cluster.clone()),
@@ -61,6 +64,12 @@ impl Due {
     /// Returns whether a tick is due. If so, schedules the next one.
     pub(super) fn take_tick(&mut self) -> bool {
         self.tick.take(Instant::now())
+    }
+
+    /// Returns whether this pass has delayed its tick for so long that heartbeats are due without one.
+    pub(super) fn take_extra_heartbeat(&mut self) -> bool {
+        let now = Instant::now();
+        self.tick.is_late(now) && self.extra_heartbeat.take(now)
     }
 
     pub(super) fn time_to_tick(&self) -> Duration {
@@ -125,6 +134,12 @@ impl Due {
             peers.propose(to, Body::OutboxAck(ack), replicas)?;
         }
         Ok(())
+    }
+
+    /// Acts as if the current pass had lasted for several ticks.
+    #[cfg(test)]
+    pub(super) fn delay_tick(&mut self) {
+        self.tick = Periodic::new(TICK, Instant::now() - 2 * TICK);
     }
 
     /// Makes one tick due and suppresses further ones.

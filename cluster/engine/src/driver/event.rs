@@ -217,7 +217,7 @@ impl Port for DriverHandle {
 
     fn read(&self, call: DirectCall) {
         let OwnedCall { partition, invoke, responder } = call.into_owned();
-        let query = Query::Read { partition, invoke: *invoke, freshness: Freshness::Linear, responder };
+        let query = Query::Read { partition, invoke, freshness: Freshness::Linear, responder };
         match self.push(partition, Event::Query(Box::new(query))) {
             Err(TrySendError::Full(Event::Query(query))) => query.refuse(Refusal::Overloaded),
             Err(TrySendError::Disconnected(Event::Query(query))) => query.refuse(Refusal::ShuttingDown),

@@ -7,6 +7,8 @@ use bytes::Bytes;
 
 /// Input size from which a request body counts against the ingress's memory budget.
 const COPIED_BYTES_MIN: usize = 64 << 10;
+/// Maximum events for which a batch reserves memory in advance.
+const RESERVED_EVENTS_MAX: usize = 256;
 
 pub(super) struct HostQueue {
     handle: HostHandle,
@@ -49,7 +51,9 @@ impl HostQueue {
     pub(super) fn flush(&mut self) {
         for (shard, events) in self.shards.iter_mut().enumerate() {
             if !events.is_empty() {
-                self.handle.deliver(shard, std::mem::take(events));
+                // Batches have similar sizes, and one that grows copies all its events.
+                let next = Vec::with_capacity(events.len().min(RESERVED_EVENTS_MAX));
+                self.handle.deliver(shard, std::mem::replace(events, next));
             }
         }
     }

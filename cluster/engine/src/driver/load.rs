@@ -85,14 +85,17 @@ pub(super) fn due_turn(
     position: MailboxPosition,
     slot: &MailboxRow,
 ) -> Result<Option<Work>, ReadError> {
-    let holder = view.get::<Objects>(object)?.and_then(|row| row.holder());
-    let Some(id) = InvocationId::from_bytes(&slot.invocation).filter(|_| holder == Some(position)) else {
-        return Ok(None);
-    };
+    let Some(id) = InvocationId::from_bytes(&slot.invocation) else { return Ok(None) };
     let row = invocation(view, id)?;
     let is_turn = row.target.as_ref().is_some_and(|target| target.form() == Form::Turn);
     let is_due = matches!(row.status, Some(Status::Queued(_) | Status::Running(_)));
-    (is_turn && is_due).then(|| work(view, id, &row)).transpose()
+    // Millions of sleeping flows may hold keys, and their objects need no read.
+    if !is_turn || !is_due {
+        return Ok(None);
+    }
+
+    let holder = view.get::<Objects>(object)?.and_then(|row| row.holder());
+    (holder == Some(position)).then(|| work(view, id, &row)).transpose()
 }
 
 /// Applies `read` to the target and the row of an invocation. The row of a new flow needs no decoding.

@@ -6,10 +6,10 @@
 use std::collections::VecDeque;
 
 use abide_host::HostEvent;
-use abide_model::command::Priority;
-use abide_model::id::{ObjectId, PartitionId};
-use abide_model::table::{Lanes, MailboxPosition, MailboxRow, Mailboxes, Table as _};
-use abide_model::view::{RawView, ReadError, RowKey, View as _};
+use abide_model::id::PartitionId;
+use abide_model::table::key::KeyWriter;
+use abide_model::table::{Lanes, Mailboxes, Table as _};
+use abide_model::view::{FirstSlot, RawView, ReadError, RowKey, SlotTable, first_slots};
 
 use super::fatal::{Fatal, check_read};
 use super::host::HostQueue;
@@ -24,6 +24,9 @@ const CHUNK_BYTES_SOFT_MAX: usize = 8 << 20;
 /// Backlog of the handler threads from which the scans advance only once per tick.
 const BACKLOG_MAX: usize = 8_192;
 
+// One key is the position of a scan in both tables.
+const _: () = assert!(Mailboxes::TAG < Lanes::TAG);
+
 pub(super) struct Offers {
     driver: DriverIndex,
     /// The revision of the holds up to which scans are planned.
@@ -35,21 +38,10 @@ struct MailboxScan {
     partition: PartitionId,
     /// Empty for all services.
     service: String,
-    position: ScanPosition,
+    /// The encoded key at which the next chunk begins.
+    from: RowKey,
     /// Whether the scan was requested again. It finishes first, so that its last keys do not starve.
     repeats: bool,
-}
-
-enum ScanPosition {
-    Start,
-    Mailboxes(RowKey),
-    Lanes(RowKey),
-}
-
-struct FirstSlot {
-    object: ObjectId,
-    position: MailboxPosition,
-    slot: MailboxRow,
 }
 
 impl Offers {
@@ -74,7 +66,7 @@ impl Offers {
         if has_more {
             self.scans.push_back(scan);
         } else if scan.repeats {
-            self.scans.push_back(MailboxScan { position: ScanPosition::Start, repeats: false, ..scan });
+            self.scans.push_back(MailboxScan { from: Mailboxes::whole().0, repeats: false, ..scan });
         }
         Ok(())
     }
@@ -90,11 +82,10 @@ impl Offers {
                 match self.scans.iter_mut().find(|scan| scan.partition == partition && scan.service == service) {
                     Some(scan) => scan.repeats = true,
                     None => {
-                        let position = ScanPosition::Start;
                         self.scans.push_back(MailboxScan {
                             partition,
                             service: service.clone(),
-                            position,
+                            from: Mailboxes::whole().0,
                             repeats: false,
                         });
                     }
@@ -107,44 +98,32 @@ impl Offers {
 impl MailboxScan {
     /// Returns whether mailboxes may remain.
     fn offer_chunk(&mut self, view: &dyn RawView, host: &mut HostQueue) -> Result<bool, ReadError> {
+        let mut lanes = self.next_lanes::<Mailboxes>(view, CHUNK_ROWS_MAX)?;
+        lanes.extend(self.next_lanes::<Lanes>(view, CHUNK_ROWS_MAX - lanes.len())?);
+        let is_full = lanes.len() == CHUNK_ROWS_MAX;
+
         let mut bytes = 0;
-        for _ in 0..CHUNK_ROWS_MAX {
-            let Some(FirstSlot { object, position, slot }) = self.next(view)? else { return Ok(false) };
+        for FirstSlot { object, position, slot, lane_end } in lanes {
+            self.from = lane_end;
             if let Some(mut work) = load::due_turn(view, &object, position, &slot)? {
                 // The object's load reads the argument again.
                 bytes += std::mem::take(&mut work.input).len();
                 host.push_for(object, |object| HostEvent::StillQueued { object, work });
             }
             if bytes >= CHUNK_BYTES_SOFT_MAX {
-                break;
+                return Ok(true);
             }
         }
-        Ok(true)
+        Ok(is_full)
     }
 
-    /// Returns the first slot of the next lane.
-    fn next(&mut self, view: &dyn RawView) -> Result<Option<FirstSlot>, ReadError> {
-        let origin = || ObjectId { service: self.service.clone(), key: String::new() };
-        let is_wanted = |object: &ObjectId| self.service.is_empty() || object.service == self.service;
-        loop {
-            self.position = match &self.position {
-                ScanPosition::Start => ScanPosition::Mailboxes(Mailboxes::encode_key(&(origin(), 0))),
-                ScanPosition::Mailboxes(from) => match view.first::<Mailboxes>(from, &Mailboxes::whole().1)? {
-                    Some(((object, seq), slot)) if is_wanted(&object) => {
-                        self.position = ScanPosition::Mailboxes(Mailboxes::encode_key(&(object.clone(), u64::MAX)));
-                        let position = MailboxPosition { class: Priority::Normal, seq };
-                        return Ok(Some(FirstSlot { object, position, slot }));
-                    }
-                    _ => ScanPosition::Lanes(Lanes::encode_key(&(origin(), Priority::ORDER[0], 0))),
-                },
-                ScanPosition::Lanes(from) => {
-                    let found =
-                        view.first::<Lanes>(from, &Lanes::whole().1)?.filter(|((object, ..), _)| is_wanted(object));
-                    let Some(((object, class, seq), slot)) = found else { return Ok(None) };
-                    self.position = ScanPosition::Lanes(Lanes::encode_key(&(object.clone(), class, u64::MAX)));
-                    return Ok(Some(FirstSlot { object, position: MailboxPosition { class, seq }, slot }));
-                }
-            };
+    /// Returns the first slots of up to `limit` lanes of `T` that the scan has not passed.
+    fn next_lanes<T: SlotTable>(&self, view: &dyn RawView, limit: usize) -> Result<Vec<FirstSlot>, ReadError> {
+        let mut prefix = KeyWriter::new(T::TAG);
+        if !self.service.is_empty() {
+            prefix.text(&self.service);
         }
+        let (start, end) = prefix.prefix_bounds();
+        first_slots::<T>(view, std::cmp::max(&self.from[..], &start[..]), &end, limit)
     }
 }

@@ -28,6 +28,11 @@ impl Periodic {
         self.next = Instant::now();
     }
 
+    /// Returns whether a whole further interval has passed since the deadline.
+    pub(super) fn is_late(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.next) >= self.interval
+    }
+
     pub(super) fn remaining(&self) -> Duration {
         self.next.saturating_duration_since(Instant::now())
     }

@@ -28,7 +28,7 @@ use abide_partition::{ChangedRows, FeedRequest, Input, Output, Partition, Partit
 use abide_storage::{Overlay, StateStore};
 use tokio::time::Instant;
 
-use super::disk::{Disk, LogFetch, WrittenBatch};
+use super::disk::{Disk, LogFetch};
 use super::fatal::Fatal;
 use super::index::DriverIndex;
 use super::periodic::Periodic;
@@ -312,18 +312,15 @@ impl Replicas {
         disk.take_deferred().into_iter().try_for_each(|fetch| self.fetch(fetch, disk))
     }
 
-    pub(super) fn on_written(&mut self, written: &WrittenBatch, disk: &mut Disk) -> Result<(), Fatal> {
-        self.retry_fetches(disk)?;
-        for id in &written.partitions {
-            if let Some(local) = self.open.get_mut(id).filter(|local| local.partition.is_writing()) {
-                let log_start = local.partition.log_start();
-                self.metrics.trimmed(log_start.saturating_sub(local.stored_log_start));
-                local.stored_log_start = log_start;
-                local.stalled_ticks = 0;
-            }
-            self.handle(*id, Input::Persisted)?;
+    pub(super) fn on_written(&mut self, id: PartitionId) -> Result<(), Fatal> {
+        let Some(local) = self.open.get_mut(&id) else { return Ok(()) };
+        if local.partition.is_writing() {
+            let log_start = local.partition.log_start();
+            self.metrics.trimmed(log_start.saturating_sub(local.stored_log_start));
+            local.stored_log_start = log_start;
+            local.stalled_ticks = 0;
         }
-        Ok(())
+        local.handle(Input::Persisted)
     }
 
     pub(super) fn on_applied(&mut self, id: PartitionId, index: u64, commands: usize) {

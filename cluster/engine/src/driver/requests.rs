@@ -71,7 +71,9 @@ impl Requests {
         host: &mut HostQueue,
     ) -> Result<(), Fatal> {
         let HostRequest { partition, leadership, mut job } = request;
-        if let Job::Propose { body, waiter: None } = job {
+        if attempts.has_finishing()
+            && let Job::Propose { body, waiter: None } = job
+        {
             let Some(body) = attempts.relay(body) else { return Ok(()) };
             job = Job::Propose { body, waiter: None };
         }
@@ -99,7 +101,7 @@ impl Requests {
                 if check_read(partition, replica.is_away(call.invoke.target.as_ref()))? {
                     // The turn has run without the state. The machine refuses the request, or finds its first copy.
                     let call = call.into_owned();
-                    return self.propose_call(partition, *call.invoke, call.responder, replicas);
+                    return self.propose_call(partition, call.invoke, call.responder, replicas);
                 }
                 let ticket = replica.ticket();
                 let round = replicas.next_round(partition);
@@ -258,7 +260,7 @@ impl Requests {
                 Ok(())
             }
             Query::Read { partition, invoke, freshness, responder } => {
-                run_shared_turn(partition, invoke, freshness, responder, replicas, host)
+                run_shared_turn(partition, *invoke, freshness, responder, replicas, host)
             }
             other => self.on_query(other, replicas, host),
         }

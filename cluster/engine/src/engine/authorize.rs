@@ -227,14 +227,14 @@ impl Authorizer {
         &self,
         partition: PartitionId,
         form: Form,
-        invoke: Invoke,
+        invoke: Box<Invoke>,
         handler: ResolvedHandler,
         submission: &mut TurnSubmission,
     ) -> Result<Pending, Refusal> {
         if !caller::is_outside(&invoke.headers) {
             let router = self.router.clone();
             let first = router.invoke_with(partition, form, invoke.clone(), submission)?;
-            return Ok(first.past_refusals(move || router.invoke(partition, form, invoke.clone())));
+            return Ok(first.past_refusals(move || router.invoke(partition, form, Invoke::clone(&invoke))));
         }
         if !Self::is_marked(&invoke) {
             return self.call_plain(partition, form, invoke, handler, submission);
@@ -247,7 +247,7 @@ impl Authorizer {
             let request = Arc::clone(&request);
             Pending::from_future(async move {
                 authorizer.probe(&request.target, &request.requester, AccessOperation::Invoke).await?;
-                authorizer.router.invoke(partition, form, invoke)?.await.unwrap_or(Err(Refusal::OutcomeUnknown))
+                authorizer.router.invoke(partition, form, *invoke)?.await.unwrap_or(Err(Refusal::OutcomeUnknown))
             })
         };
         let authorizer = self.clone();
@@ -354,7 +354,7 @@ impl Authorizer {
         &self,
         partition: PartitionId,
         form: Form,
-        invoke: Invoke,
+        invoke: Box<Invoke>,
         (service, handler): ResolvedHandler,
         submission: &mut TurnSubmission,
     ) -> Result<Pending, Refusal> {

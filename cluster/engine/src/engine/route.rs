@@ -6,6 +6,7 @@
 //! `driver::requests::copies` lists the cases.
 
 mod leader;
+mod retry_copy;
 #[cfg(feature = "testing")]
 mod rule;
 mod submission;
@@ -26,6 +27,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::leader::{AnswerTime, LeaderSearch};
+use self::retry_copy::RetryCopy;
 pub(super) use self::submission::TurnSubmission;
 use super::PeerAccess;
 use crate::cluster::wire::{Forwarded, InvocationRef, PeerRequest, PeerResponse, Proposal, Request};
@@ -166,7 +168,7 @@ impl RequestRouter {
 
     /// Submits a call, and returns the receiver of its result. An error means that nothing was accepted.
     pub(super) fn invoke(&self, partition: PartitionId, form: Form, invoke: Invoke) -> Result<Pending, Refusal> {
-        self.invoke_with(partition, form, invoke, &mut TurnSubmission::AtOnce)
+        self.invoke_with(partition, form, Box::new(invoke), &mut TurnSubmission::AtOnce)
     }
 
     /// Like [`Self::invoke`], but passes a turn for this node to `submission`.
@@ -174,7 +176,7 @@ impl RequestRouter {
         &self,
         partition: PartitionId,
         form: Form,
-        invoke: Invoke,
+        mut invoke: Box<Invoke>,
         submission: &mut TurnSubmission,
     ) -> Result<Pending, Refusal> {
         let (responder, receiver) = oneshot::channel();
@@ -183,15 +185,15 @@ impl RequestRouter {
         let is_run = invoke.target.as_ref().is_some_and(|target| target.run_object().is_some());
         match &self.0.peers {
             Some(peers) if form == Form::Flow && is_large && !is_run => {
-                peers.runtime.spawn(self.clone().route_large(partition, invoke, responder));
+                peers.runtime.spawn(self.clone().route_large(partition, *invoke, responder));
             }
             // On a lone node, a turn ends before leadership can move to a new member. A flow may last longer.
             Some(peers) if form != Form::Turn || !self.0.cluster.is_alone() => {
-                let invoke = self.with_token(match is_large {
+                if is_large {
                     // Copy the input, so that the waiting call releases its share of the ingress's body budget.
-                    true => Invoke { input: Bytes::copy_from_slice(&invoke.input), ..invoke },
-                    false => invoke,
-                });
+                    invoke.input = Bytes::copy_from_slice(&invoke.input);
+                }
+                self.add_token(&mut invoke);
                 // A retry needs an index from before its first copy. While none is known, a task waits for one.
                 if self.0.cluster.route(partition) == Route::Here
                     && let since @ 1.. = self.0.cluster.applied(partition)
@@ -199,7 +201,7 @@ impl RequestRouter {
                     return Ok(self.call_as_leader(partition, form, invoke, since, (responder, receiver), submission));
                 }
                 // Boxed, because Tokio copies a task's future several times.
-                peers.runtime.spawn(Box::pin(self.clone().route_call(partition, form, invoke, None, responder)));
+                peers.runtime.spawn(Box::pin(self.clone().route_call(partition, form, *invoke, None, responder)));
             }
             _ => self.submit_here(partition, form, invoke, responder, submission)?,
         }
@@ -211,14 +213,15 @@ impl RequestRouter {
         &self,
         partition: PartitionId,
         form: Form,
-        invoke: Invoke,
+        mut invoke: Box<Invoke>,
         since: u64,
         (responder, mut receiver): (Responder, ResultReceiver),
         submission: &mut TurnSubmission,
     ) -> Pending {
         let router = self.clone();
         let begun = Instant::now();
-        if let Err(refusal) = self.submit_here(partition, form, invoke.clone(), responder, submission) {
+        let copy = RetryCopy::of(&mut invoke);
+        if let Err(refusal) = self.submit_here(partition, form, invoke, responder, submission) {
             // The refused call has consumed the responder. A new channel passes the refusal to the retry below.
             let responder;
             (responder, receiver) = oneshot::channel();
@@ -228,7 +231,7 @@ impl RequestRouter {
             let (responder, receiver) = oneshot::channel();
             if let Some(peers) = &router.0.peers {
                 let first = Some(RefusedCopy { since, begun, refusal });
-                peers.runtime.spawn(router.clone().route_call(partition, form, invoke, first, responder));
+                peers.runtime.spawn(router.clone().route_call(partition, form, copy.into_invoke(), first, responder));
             }
             receiver
         })
@@ -251,7 +254,7 @@ impl RequestRouter {
         let router = self.clone();
         peers.runtime.spawn(async move {
             let (here, answer) = oneshot::channel();
-            let query = Query::Read { partition, invoke: invoke.clone(), freshness, responder: here };
+            let query = Query::Read { partition, invoke: Box::new(invoke.clone()), freshness, responder: here };
             let result = match router.0.driver.query(query) {
                 Ok(()) => tokio::time::timeout(READ_TIMEOUT, answer).await,
                 Err(refusal) => Ok(Ok(Err(refusal))),
@@ -272,20 +275,20 @@ impl RequestRouter {
         invoke: Invoke,
         responder: Responder,
     ) -> Result<(), Refusal> {
-        self.submit_here(partition, form, invoke, responder, &mut TurnSubmission::AtOnce)
+        self.submit_here(partition, form, Box::new(invoke), responder, &mut TurnSubmission::AtOnce)
     }
 
     fn submit_here(
         &self,
         partition: PartitionId,
         form: Form,
-        invoke: Invoke,
+        invoke: Box<Invoke>,
         responder: Responder,
         submission: &mut TurnSubmission,
     ) -> Result<(), Refusal> {
         // A turn runs first and enters the log with its result, which saves a commit.
         if form == Form::Turn {
-            submission.submit(&self.0.host, DirectCall::new(partition, invoke, responder))
+            submission.submit(&self.0.host, DirectCall::new(partition, *invoke, responder))
         } else {
             self.0.driver.query(Query::Call { partition, invoke, leadership: None, responder })
         }
@@ -311,7 +314,7 @@ impl RequestRouter {
         since: u64,
     ) -> Result<Completion, Refusal> {
         let (responder, receiver) = oneshot::channel();
-        self.0.driver.query(Query::Again { partition, invoke, since, responder })?;
+        self.0.driver.query(Query::Again { partition, invoke: Box::new(invoke), since, responder })?;
         receiver.await.unwrap_or(Err(Refusal::Interrupted))
     }
 
@@ -420,11 +423,10 @@ impl RequestRouter {
     }
 
     /// Marks a request whose id others may use, so that a leader recognizes its copies.
-    fn with_token(&self, invoke: Invoke) -> Invoke {
-        if self.0.peers.is_none() || !shares_its_id(&invoke) {
-            return invoke;
+    fn add_token(&self, invoke: &mut Invoke) {
+        if self.0.peers.is_some() && shares_its_id(invoke) {
+            invoke.request_token = random::u64().max(1);
         }
-        Invoke { request_token: random::u64().max(1), ..invoke }
     }
 
     /// Returns the highest known applied index, and waits briefly if none is known. Without it, a later leader cannot
@@ -441,8 +443,8 @@ impl RequestRouter {
     }
 
     /// Submits a send and retries until its outcome is known.
-    pub(super) async fn route_send(&self, partition: PartitionId, invoke: Invoke) -> Result<Accepted, Refusal> {
-        let invoke = self.with_token(invoke);
+    pub(super) async fn route_send(&self, partition: PartitionId, mut invoke: Invoke) -> Result<Accepted, Refusal> {
+        self.add_token(&mut invoke);
         // Index 0 means "no index" to leaders. Using 1 is safe, because the first entry of a log holds no request.
         let since = if self.0.peers.is_none() { 0 } else { self.index_before(partition).await.max(1) };
         let since = Arc::new(AtomicU64::new(since));
@@ -569,7 +571,7 @@ impl RequestRouter {
         copy: SendCopy,
     ) -> Result<Accepted, Refusal> {
         let (responder, receiver) = oneshot::channel();
-        self.0.driver.query(Query::Send { partition, invoke, copy, responder })?;
+        self.0.driver.query(Query::Send { partition, invoke: Box::new(invoke), copy, responder })?;
         receiver.await.unwrap_or(Err(Refusal::Interrupted))
     }
 

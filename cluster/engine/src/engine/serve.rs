@@ -207,10 +207,11 @@ impl Engine {
         if is_read(&invoke) {
             self.0.router.call_here(partition, form, invoke, responder)?;
         } else if repeated {
-            self.driver().query(Query::Again { partition, invoke, since, responder })?;
+            self.driver().query(Query::Again { partition, invoke: Box::new(invoke), since, responder })?;
         } else {
             let (forgotten, response) = oneshot::channel();
             submitted.forgotten = Some(response);
+            let invoke = Box::new(invoke);
             self.driver().query(Query::PassedOn { partition, invoke, since, forgotten, responder })?;
         }
         Ok(submitted)

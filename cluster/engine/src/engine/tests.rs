@@ -115,7 +115,7 @@ impl EngineFixture {
         let Query::Call { partition, invoke, .. } = *query else { panic!("another query") };
         assert_eq!(invoke.id(), Some(id));
         assert_eq!(partition, PartitionId::of(id.partition_key, 4));
-        Ok(invoke)
+        Ok(*invoke)
     }
 
     /// Submits `request` as a send and returns the command that the driver receives.
@@ -133,7 +133,7 @@ impl EngineFixture {
             let accepted = Accepted { invocation: invoke.id().unwrap(), known: false, execute_at: None };
             responder.send(Ok(accepted)).unwrap();
             assert_eq!(sent.await.unwrap(), Ok(accepted));
-            invoke
+            *invoke
         })
     }
 }

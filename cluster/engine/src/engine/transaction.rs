@@ -50,6 +50,13 @@ impl Engine {
         admitted.map_err(|retry_after| Refusal::RateLimited { retry_after })?;
         let first = &plan.parts()[0];
         let handler = (first.service.clone(), first.handler);
-        Ok(Prepared { id, partition: router.partition(id), invoke, form: Form::Turn, handler, held: None })
+        Ok(Prepared {
+            id,
+            partition: router.partition(id),
+            invoke: Box::new(invoke),
+            form: Form::Turn,
+            handler,
+            held: None,
+        })
     }
 }

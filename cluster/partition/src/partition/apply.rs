@@ -267,7 +267,7 @@ pub(crate) fn copy_position(machine: &Machine, applied: &mut AppliedRow) {
 #[inline]
 pub(crate) fn put_hashed(hashed: &mut Vec<u8>, write: &Write) {
     hashed.extend_from_slice(&(write.key.len() as u64).to_be_bytes());
-    hashed.extend_from_slice(&write.key);
+    write.key.append_to(hashed);
     match &write.op {
         WriteOp::Put(value) | WriteOp::Insert(value) => {
             hashed.extend_from_slice(&(value.len() as u64 + 1).to_be_bytes());

@@ -1,7 +1,7 @@
 use std::fs;
 use std::time::Duration;
 
-use abide_model::table::{Results, Table as _};
+use abide_model::table::{Completions, Results, Table as _};
 use abide_model::view::{RawView as _, Write, WriteOp};
 use fjall::AbstractTree as _;
 
@@ -183,4 +183,22 @@ fn scan_of_keys_merges_all_places_and_reads_no_blob() {
     expected.sort();
     assert!(found == expected);
     assert!(overlay.scan_raw(&[1], &[0xFE], &mut |_, _| ControlFlow::Continue(())).is_err());
+}
+
+#[test]
+fn open_without_older_index_rows_skips_the_main_keyspace() {
+    let dir = tempfile::tempdir().unwrap();
+    let has_index_after = |level, key: &[u8], value: Option<&'static str>| {
+        let state = open(dir.path());
+        state.set_level(level);
+        state.write(vec![(key.into(), value.map(Bytes::from))]).unwrap();
+        drop(state);
+        open(dir.path()).rows().main_has_index
+    };
+    assert!(!has_index_after(0, &[1], Some("a short key")));
+    assert!(!has_index_after(results::INDEX_LEVEL, &[0, 0, Completions::TAG], Some("new")));
+    for older in [[1, 0, Completions::TAG], [0xFF, 0xFF, Completions::TAG]] {
+        assert!(has_index_after(results::INDEX_LEVEL - 1, &older, Some("old")));
+        assert!(!has_index_after(results::INDEX_LEVEL, &older, None));
+    }
 }

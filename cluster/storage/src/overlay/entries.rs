@@ -4,20 +4,20 @@
 //! so its cost does not depend on the number of entries.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use abide_model::collection::{CollectionId, EntryView, EntryVisitor, object_prefix, row_key, scan_layered};
+use abide_model::collection::{CollectionId, EntryView, EntryVisitor, object_prefix, row_key};
 use abide_model::id::ObjectId;
-use abide_model::view::ReadError;
+use abide_model::view::{ReadError, RowKey};
 use bytes::Bytes;
 use rpds::RedBlackTreeMapSync;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::generation::join;
+use super::gaps::ViewGaps;
+use super::scan::{LayeredScan, SLOW_STEP, SlowStep};
 use super::{Overlay, read_error, with_prefix};
-use crate::{StateSnapshot, StateStore, StorageError};
+use crate::{StateSnapshot, StateStore};
 
 pub(super) type WrittenEntries = RedBlackTreeMapSync<Box<[u8]>, Option<Bytes>>;
 
@@ -86,9 +86,15 @@ enum EntryBase {
 
 struct ObjectEntries {
     prefix: [u8; 2],
+    /// The start of each key of the object.
+    object: RowKey,
     /// Newest first.
-    layers: Vec<(KeyFilter, WrittenEntries)>,
+    layers: Vec<WrittenEntries>,
+    /// One for each layer.
+    filters: Vec<KeyFilter>,
     base: EntryBase,
+    gaps: ViewGaps,
+    slow_step: SlowStep,
 }
 
 impl Overlay {
@@ -97,61 +103,28 @@ impl Overlay {
     /// # Errors
     /// [`ReadError`] when the store has failed.
     pub fn entries(&self, object: &ObjectId) -> Result<Box<dyn EntryView>, ReadError> {
-        Ok(self.entries_over(object, EntryBase::Pinned(self.base.snapshot().map_err(read_error)?)))
+        let base = EntryBase::Pinned(self.base.snapshot().map_err(read_error)?);
+        Ok(Box::new(self.entries_over(object, base)))
     }
 
     /// Like [`Overlay::entries`], but the view may live for long, and it may also show later writes.
     #[must_use]
     pub fn live_entries(&self, object: &ObjectId) -> Box<dyn EntryView> {
-        self.entries_over(object, EntryBase::Live(Arc::clone(&self.base)))
+        Box::new(self.entries_over(object, EntryBase::Live(Arc::clone(&self.base))))
     }
 
-    fn entries_over(&self, object: &ObjectId, base: EntryBase) -> Box<dyn EntryView> {
-        let key = row_key(object, CollectionId::default(), &[]);
-        let layers = self.layers().into_iter().flatten().filter_map(|layer| layer.entries.share(object_prefix(&key)));
-        Box::new(ObjectEntries { prefix: self.prefix, layers: layers.collect(), base })
+    fn entries_over(&self, object: &ObjectId, base: EntryBase) -> ObjectEntries {
+        let object = RowKey::from(object_prefix(&row_key(object, CollectionId::default(), &[])));
+        let shared = self.layers().into_iter().flatten().filter_map(|layer| layer.entries.share(&object));
+        let (filters, layers) = shared.unzip();
+        let gaps = self.entry_gaps.view_of_prefix(&object);
+        ObjectEntries { prefix: self.prefix, object, layers, filters, base, gaps, slow_step: SLOW_STEP }
     }
-}
-
-impl ObjectEntries {
-    fn scan_from(
-        &self,
-        layer: usize,
-        (from, to): (&[u8], &[u8]),
-        backward: bool,
-        visit: &mut EntryVisitor<'_>,
-    ) -> Result<(), StorageError> {
-        if let Some((_, written)) = self.layers.get(layer) {
-            let upper = written.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
-            return scan_layered(upper, backward, visit, |visit| {
-                self.scan_from(layer + 1, (from, to), backward, visit)
-            });
-        }
-        match &self.base {
-            EntryBase::Pinned(snapshot) => scan_stored(snapshot.as_ref(), self.prefix, from, to, backward, visit),
-            EntryBase::Live(store) => scan_stored(store.snapshot()?.as_ref(), self.prefix, from, to, backward, visit),
-        }
-    }
-}
-
-/// Scans the rows of the partition with `prefix`. The bounds and the visited keys lack that prefix.
-pub(super) fn scan_stored(
-    base: &dyn StateSnapshot,
-    prefix: [u8; 2],
-    from: &[u8],
-    to: &[u8],
-    backward: bool,
-    visit: &mut EntryVisitor<'_>,
-) -> Result<(), StorageError> {
-    let from = join(prefix, from);
-    let to = join(prefix, to);
-    let visit: &mut EntryVisitor<'_> = &mut |key, value| visit(&key[prefix.len()..], value);
-    if backward { base.scan_backward(&from, &to, visit) } else { base.scan(&from, &to, visit) }
 }
 
 impl EntryView for ObjectEntries {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        let mut candidates = self.layers.iter().filter(|(filter, _)| filter.may_contain(key));
+        let mut candidates = self.filters.iter().zip(&self.layers).filter(|(filter, _)| filter.may_contain(key));
         if let Some(value) = candidates.find_map(|(_, written)| written.get(key)) {
             return Ok(value.clone());
         }
@@ -163,63 +136,26 @@ impl EntryView for ObjectEntries {
     }
 
     fn scan(&self, from: &[u8], to: &[u8], backward: bool, visit: &mut EntryVisitor<'_>) -> Result<(), ReadError> {
-        if from >= to { Ok(()) } else { self.scan_from(0, (from, to), backward, visit).map_err(read_error) }
+        // The layers lack the rows of other objects, so a wider scan would report false gaps.
+        assert!(from.starts_with(&self.object) && to.starts_with(&self.object), "a view scans only its own object");
+        if from >= to {
+            return Ok(());
+        }
+
+        // A live store may lack a row that was deleted after the view's moment. A gap there is still right: the row is
+        // gone, or it was written again and the tracker knows that write.
+        let current;
+        let base = match &self.base {
+            EntryBase::Pinned(snapshot) => snapshot.as_ref(),
+            EntryBase::Live(store) => {
+                current = store.snapshot().map_err(read_error)?;
+                current.as_ref()
+            }
+        };
+        let scan = LayeredScan { prefix: self.prefix, layers: &self.layers, base, backward, slow_step: self.slow_step };
+        scan.run((from, to), &self.gaps, visit)
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::ops::ControlFlow;
-
-    use abide_model::view::{Write, WriteOp};
-
-    use super::*;
-    use crate::MemState;
-
-    fn object() -> ObjectId {
-        ObjectId { service: "Ledger".into(), key: "a".into() }
-    }
-
-    fn write(overlay: &mut Overlay, key: u8, value: Option<u8>) {
-        let op = value.map_or(WriteOp::Delete, |value| WriteOp::Put(vec![value].into()));
-        overlay.apply(vec![Write { key: row_key(&object(), CollectionId::default(), &[key]), op }]);
-    }
-
-    fn checkpoint(overlay: &mut Overlay) {
-        let writes = overlay.freeze().unwrap().writes();
-        overlay.base().write(writes).unwrap();
-        overlay.checkpointed();
-    }
-
-    fn values(view: &dyn EntryView, backward: bool) -> Vec<u8> {
-        let [from, to] = [0, 0xFF].map(|key| row_key(&object(), CollectionId::default(), &[key]));
-        let mut seen = Vec::new();
-        view.scan(&from, &to, backward, &mut |_, value| {
-            seen.push(value[0]);
-            ControlFlow::Continue(())
-        })
-        .unwrap();
-        seen
-    }
-
-    #[test]
-    fn entries_after_later_writes_and_checkpoints_are_unchanged() {
-        let mut overlay = Overlay::new(0, Arc::new(MemState::new()));
-        (1..=3).for_each(|key| write(&mut overlay, key, Some(key)));
-        checkpoint(&mut overlay);
-        write(&mut overlay, 2, None);
-        write(&mut overlay, 4, Some(4));
-        let frozen = overlay.freeze().unwrap();
-        write(&mut overlay, 4, Some(40));
-        let view = overlay.entries(&object()).unwrap();
-
-        overlay.base().write(frozen.writes()).unwrap();
-        overlay.checkpointed();
-        write(&mut overlay, 1, None);
-        write(&mut overlay, 5, Some(5));
-        checkpoint(&mut overlay);
-        assert_eq!(values(view.as_ref(), false), [1, 3, 40]);
-        assert_eq!(values(view.as_ref(), true), [40, 3, 1]);
-        assert_eq!(values(overlay.live_entries(&object()).as_ref(), false), [3, 40, 5]);
-    }
-}
+mod tests;

@@ -1,8 +1,8 @@
 //! The rows of new invocations, grouped by invocation.
 //!
 //! A short flow inserts nine rows into four tables, and deletes them a few milliseconds later. An ordered map would
-//! search and rebalance for each of these writes. Here a write takes one hash lookup, and rows are sorted only for a
-//! scan or a checkpoint.
+//! search and rebalance for each of these writes. Here the writes of a command share one hash lookup, and rows are
+//! sorted only for a scan or a checkpoint.
 //!
 //! Only an insert adds a row. No layer below has a value for its key, so a delete needs no tombstone.
 
@@ -28,12 +28,19 @@ type EncodedId = [u8; InvocationId::LEN];
 /// The hash order never shows, because rows leave only through a [`Layer`].
 #[derive(Debug, Default)]
 pub(super) struct RecentInvocations {
-    by_id: FxHashMap<EncodedId, Box<InvocationRows>>,
+    /// Positions in `records`.
+    by_id: FxHashMap<EncodedId, usize>,
+    records: Vec<InvocationRows>,
+    /// The positions of records without rows. New invocations reuse their memory.
+    unused: Vec<usize>,
+    /// The position of the last write. Most commands write the rows of only one invocation.
+    last_written: usize,
     bytes: usize,
 }
 
 #[derive(Debug, Default)]
 struct InvocationRows {
+    id: EncodedId,
     /// The number of values in the other fields.
     count: usize,
     invocation: Option<Bytes>,
@@ -64,7 +71,7 @@ impl RecentInvocations {
     #[inline]
     pub(super) fn get(&self, key: &[u8]) -> Option<&Bytes> {
         let (id, place) = locate(key)?;
-        let rows = self.by_id.get(id)?;
+        let rows = &self.records[self.position(id)?];
         match place {
             RowPlace::Invocation => rows.invocation.as_ref(),
             RowPlace::Ready => rows.ready.as_ref(),
@@ -73,19 +80,38 @@ impl RecentInvocations {
         }
     }
 
+    #[inline]
+    fn position(&self, id: &EncodedId) -> Option<usize> {
+        let is_last = self.records.get(self.last_written).is_some_and(|rows| rows.count > 0 && rows.id == *id);
+        if is_last { Some(self.last_written) } else { self.by_id.get(id).copied() }
+    }
+
+    /// Returns the position of an empty record for `id`. The caller must add a row to it.
+    fn add_record(&mut self, id: EncodedId) -> usize {
+        let position = self.unused.pop().unwrap_or_else(|| {
+            self.records.push(InvocationRows::default());
+            self.records.len() - 1
+        });
+        self.records[position].id = id;
+        self.by_id.insert(id, position);
+        position
+    }
+
     /// Applies a write and takes its contents. Returns `false` and leaves it intact if it belongs to the layer below.
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "its only caller runs it for every write")]
     pub(super) fn absorb(&mut self, Write { key, op }: &mut Write) -> bool {
         let key_len = key.len();
-        let Some((&id, place)) = locate(key) else { return false };
+        let Some((id, place)) = locate(key) else { return false };
         let is_insert = matches!(op, WriteOp::Insert(_));
-        let rows = if is_insert && place == RowPlace::Invocation {
-            self.by_id.entry(id).or_default()
-        } else {
-            let Some(rows) = self.by_id.get_mut(&id) else { return false };
-            rows
+        let position = match self.position(id) {
+            Some(position) => position,
+            None if is_insert && place == RowPlace::Invocation => self.add_record(*id),
+            None => return false,
         };
+        self.last_written = position;
+
+        let rows = &mut self.records[position];
         let slot = if is_insert { rows.make_slot(place, key) } else { rows.slot(place, key) };
         let Some(slot) = slot.filter(|slot| is_insert || slot.is_some()) else { return false };
         let previous = slot.take();
@@ -99,7 +125,9 @@ impl RecentInvocations {
             rows.count -= 1;
         }
         if rows.count == 0 {
-            self.by_id.remove(&id);
+            rows.journal.clear();
+            self.by_id.remove(&rows.id);
+            self.unused.push(position);
         }
         true
     }
@@ -107,6 +135,8 @@ impl RecentInvocations {
     pub(super) fn move_into(&mut self, layer: &mut Layer) {
         self.copy_into(layer, &[], &[u8::MAX]);
         self.by_id.clear();
+        self.records = Vec::new();
+        self.unused.clear();
         self.bytes = 0;
     }
 
@@ -124,24 +154,27 @@ impl RecentInvocations {
                 layer.apply(Write { key, op: WriteOp::Insert(value.clone()) });
             }
         };
+        let records = || self.by_id.values().map(|position| &self.records[*position]);
         if overlaps(&[Invocations::TAG]) {
-            self.by_id.iter().for_each(|(id, rows)| copy(&[&[Invocations::TAG], id], &rows.invocation));
+            records().for_each(|rows| copy(&[&[Invocations::TAG], &rows.id], &rows.invocation));
         }
         if overlaps(&[Ready::TAG]) {
-            self.by_id.iter().for_each(|(id, rows)| copy(&[&[Ready::TAG], id], &rows.ready));
+            records().for_each(|rows| copy(&[&[Ready::TAG], &rows.id], &rows.ready));
         }
         if overlaps(&[Listings::TAG, RUNNING]) {
-            self.by_id.values().for_each(|rows| copy(&[&rows.listing_key], &rows.listing));
+            records().for_each(|rows| copy(&[&rows.listing_key], &rows.listing));
         }
-        let mut copy_journal = |id: &EncodedId, rows: &InvocationRows| {
+        let mut copy_journal = |rows: &InvocationRows| {
             for (index, entry) in (0_u32..).zip(&rows.journal) {
-                copy(&[&[Journals::TAG], id, &index.to_be_bytes()], entry);
+                copy(&[&[Journals::TAG], &rows.id, &index.to_be_bytes()], entry);
             }
         };
         if let Some(id) = journal_of(from).filter(|id| journal_of(to) == Some(id)) {
-            self.by_id.get(id).into_iter().for_each(|rows| copy_journal(id, rows));
+            if let Some(position) = self.position(id) {
+                copy_journal(&self.records[position]);
+            }
         } else if overlaps(&[Journals::TAG]) {
-            self.by_id.iter().for_each(|(id, rows)| copy_journal(id, rows));
+            records().for_each(copy_journal);
         }
     }
 }
@@ -163,7 +196,7 @@ impl InvocationRows {
         match place {
             RowPlace::Journal(index) if index == self.journal.len() && index < JOURNAL_ENTRIES_MAX => {
                 if index == 0 {
-                    self.journal = Vec::with_capacity(JOURNAL_ENTRIES_EXPECTED);
+                    self.journal.reserve_exact(JOURNAL_ENTRIES_EXPECTED);
                 }
                 self.journal.push(None);
                 self.journal.last_mut()

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 use std::{fs, path::Path};
 
-use abide_model::table::{Results, Table as _};
+use abide_model::table::{Completions, Results, Table as _};
 use abide_storage::{
     EntryKind, FjallLog, FjallLogSettings, FjallState, FjallStateSettings, HardState, LogBatch, LogEntry, LogWrite,
     StorageError,
@@ -13,6 +13,9 @@ use bytes::Bytes;
 
 /// The second keyspace of a state store.
 pub(crate) const RESULTS_FOLDER: &str = "engine/keyspaces/2";
+
+/// The level from which new rows of the index of results go to the second keyspace.
+pub(crate) const INDEX_LEVEL: u32 = 17;
 
 pub(crate) fn open_log(dir: &Path) -> Result<FjallLog, StorageError> {
     FjallLog::open(dir, FjallLogSettings { workers: 1, ..FjallLogSettings::default() })
@@ -24,6 +27,10 @@ pub(crate) fn open_state(dir: &Path) -> Result<FjallState, StorageError> {
 
 pub(crate) fn result_key(partition: u8, number: u32) -> Box<[u8]> {
     [&[0, partition, Results::TAG][..], &number.to_be_bytes()].concat().into()
+}
+
+pub(crate) fn index_key(partition: u8, number: u32) -> Box<[u8]> {
+    [&[0, partition, Completions::TAG][..], &number.to_be_bytes()].concat().into()
 }
 
 /// Polls `is_done`, and fails if fjall's threads never get there.

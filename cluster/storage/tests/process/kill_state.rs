@@ -9,12 +9,14 @@ use std::process::{Command, Stdio};
 use abide_storage::{FjallState, FjallStateSettings, StateStore as _};
 use bytes::Bytes;
 
-use crate::common::result_key;
+use crate::common::{INDEX_LEVEL, index_key, result_key};
 
 const DIR: &str = "ABIDE_TEST_KILL_DIR";
 const APPLIED: &[u8] = &[0, 0, 1];
 /// The number of batches after which most results expire.
 const RETAINED_BATCHES: u32 = 40;
+/// The batch at which the level rises, so that both keyspaces have rows of the index.
+const UPGRADE_BATCH: u32 = 100;
 
 /// Uses a tiny memtable, so that flushes, merges and the collector run constantly.
 fn open(dir: &Path) -> FjallState {
@@ -61,12 +63,13 @@ fn killed_process_keeps_the_results_of_its_batches() {
         assert!(last == acknowledged || last == acknowledged + 1, "{acknowledged} acknowledged, {last} found");
 
         let retained = (1..=last).filter(|batch| is_lasting(*batch) || batch + RETAINED_BATCHES > last);
-        let mut expected = retained.map(|batch| (result_key(0, batch), body(batch)));
+        let index = retained.clone().map(|batch| (index_key(0, batch), Bytes::from("pointer")));
+        let mut expected = index.chain(retained.map(|batch| (result_key(0, batch), body(batch))));
         let visit = &mut |key: &[u8], value: &Bytes| {
             assert_eq!(Some((key.into(), value.clone())), expected.next());
             ControlFlow::Continue(())
         };
-        state.scan(&result_key(0, 0), &[0, 1], visit).unwrap();
+        state.scan(&index_key(0, 0), &[0, 1], visit).unwrap();
         assert_eq!(expected.next(), None);
     }
 }
@@ -79,10 +82,15 @@ fn writes_until_killed() {
     loop {
         writeln!(std::io::stdout(), "ack {batch}").unwrap();
         batch += 1;
+        if batch >= UPGRADE_BATCH {
+            state.set_level(INDEX_LEVEL);
+        }
         let mut rows = vec![(APPLIED.into(), Some(batch.to_be_bytes().to_vec().into()))];
         rows.push((result_key(0, batch), Some(body(batch))));
+        rows.push((index_key(0, batch), Some("pointer".into())));
         let expired = batch.checked_sub(RETAINED_BATCHES).filter(|old| !is_lasting(*old));
         rows.extend(expired.map(|old| (result_key(0, old), None)));
+        rows.extend(expired.map(|old| (index_key(0, old), None)));
         state.write(rows).unwrap();
         state.sync().unwrap();
     }

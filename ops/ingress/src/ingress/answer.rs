@@ -28,7 +28,14 @@ const INVOCATION_ID: HeaderName = HeaderName::from_static("x-restate-id");
 const ERROR_SOURCE: HeaderName = HeaderName::from_static("x-restate-error-source");
 const IDEMPOTENCY_EXPIRES: HeaderName = HeaderName::from_static("idempotency-expires");
 const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
+// Constants are validated at compile time, and not for each response.
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
+const NO_STORE: HeaderValue = HeaderValue::from_static("no-store");
+const NO_SNIFF: HeaderValue = HeaderValue::from_static("nosniff");
+const CROSS_ORIGIN: HeaderValue = HeaderValue::from_static("cross-origin");
+const SAME_ORIGIN: HeaderValue = HeaderValue::from_static("same-origin");
+const VARIED_BY: HeaderValue =
+    HeaderValue::from_static("origin, accept, access-control-request-method, access-control-request-headers");
 
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -198,20 +205,16 @@ pub(super) fn status_of(code: u32) -> StatusCode {
 /// Keeps caches from storing the response, and browsers from guessing its type or embedding it in a foreign page.
 pub(super) fn restrict_use(answer: &mut BufferedResponse, is_for_allowed_origin: bool) {
     let headers = answer.headers_mut();
-    headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    let policy = if is_for_allowed_origin { "cross-origin" } else { "same-origin" };
-    headers.insert(RESOURCE_POLICY, HeaderValue::from_static(policy));
+    headers.entry(header::CACHE_CONTROL).or_insert(NO_STORE);
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, NO_SNIFF);
+    headers.insert(RESOURCE_POLICY, if is_for_allowed_origin { CROSS_ORIGIN } else { SAME_ORIGIN });
 }
 
 /// Lets the requesting page read the response, without credentials. `reader` is the page's origin, if it differs from
 /// the listener's.
 pub(super) fn allow_origin(answer: &mut BufferedResponse, reader: Option<HeaderValue>) {
     let headers = answer.headers_mut();
-    headers.insert(
-        header::VARY,
-        HeaderValue::from_static("origin, accept, access-control-request-method, access-control-request-headers"),
-    );
+    headers.insert(header::VARY, VARIED_BY);
     if let Some(reader) = reader {
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, reader);
         headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("*"));

@@ -32,6 +32,7 @@ use abide_engine::cluster::Cluster;
 use abide_engine::request::{Freshness, permission};
 
 const IDEMPOTENCY_EXPIRES: HeaderName = HeaderName::from_static("idempotency-expires");
+const PRIORITY: HeaderName = HeaderName::from_static(Priority::HEADER);
 const INGRESS_PATH: &str = caller::INGRESS_PATH_HEADER;
 /// Reserved name prefixes.
 const PLATFORM: [&str; 2] = ["x-abide-", "x-restate-"];
@@ -77,7 +78,9 @@ fn has_unused_secrets(headers: &[Header], handlers: &[&PublicHandler], cluster: 
     if handlers.iter().any(|handler| handler.uses_secrets) {
         return false;
     }
-    let has_secret = headers.iter().any(|header| masked(header) != header.value);
+    // Nearly every request has these two, and the search for a secret compares a name with long lists.
+    let describes_body = |header: &Header| matches!(header.key.as_str(), "content-type" | "content-length");
+    let has_secret = headers.iter().any(|header| !describes_body(header) && masked(header) != header.value);
     // During a deploy, the build of another node may run the request.
     has_secret && !handlers.iter().any(|handler| cluster.is_defined_elsewhere(handler.header_reader))
 }
@@ -100,7 +103,7 @@ fn without_session(cookies: &str) -> Option<String> {
 }
 
 pub(super) fn warn_of_ignored_priority(head: &Parts, found: &PublicHandler, service: &str, handler: &str) {
-    if !found.request_priority && head.headers.contains_key(Priority::HEADER) {
+    if !found.request_priority && head.headers.contains_key(PRIORITY) {
         found.priority_warning.call_once(|| {
             tracing::warn!(
                 target: "abide_node::ingress::headers",

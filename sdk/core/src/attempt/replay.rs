@@ -4,6 +4,7 @@
 //! journaled values in the types of the current code.
 
 mod acquires;
+mod ascending;
 mod borrows;
 mod callees;
 mod cancellation;
@@ -21,6 +22,7 @@ mod handled;
 mod helpers;
 mod history;
 mod inner;
+mod joined;
 mod key_waits;
 mod last_retries;
 mod lost_steps;
@@ -43,9 +45,11 @@ mod shared;
 mod state;
 mod step_code;
 mod steps;
+mod surroundings;
 mod unpolled;
 mod withdrawals;
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::task::Waker;
 
@@ -80,6 +84,7 @@ pub use gates::RehearsalReport;
 use handled::HandledResults;
 pub(crate) use helpers::ObjectAddress;
 use inner::InnerCommands;
+pub(crate) use joined::OuterOverlap;
 pub use key_waits::FreedKey;
 pub(crate) use key_waits::KeyProbe;
 use key_waits::KeyWaits;
@@ -92,7 +97,7 @@ use permits::StepPermits;
 pub(crate) use postponed::Contest;
 use postponed::{Postponements, Timer};
 use restart::Repetition;
-use results::{PendingResults, ResultEvent};
+use results::{PendingResults, Place, ResultEvent};
 pub use retries::RetryReport;
 use retries::RetrySchedule;
 pub(crate) use shared::entries_gone;
@@ -102,6 +107,7 @@ use state::StateTracker;
 pub(crate) use step_code::StepExecution;
 use step_code::StepOccurrences;
 use steps::StepStarts;
+pub(crate) use surroundings::Surroundings;
 
 /// Checks that a body decodes as the type that an awakeable expects.
 pub(crate) type BodyCheck = fn(&[u8]) -> Result<(), String>;
@@ -117,7 +123,8 @@ pub(crate) struct FlowFacts {
     /// The token embedded in this invocation's awakeable ids.
     pub(crate) awakeable_token: Option<AwakeableToken>,
     random_seed: u64,
-    random: Random,
+    /// Created by the first draw.
+    random: Option<Box<Random>>,
     /// Whether the journal is a copy without its secret, so that `random` yields other numbers than the flow drew.
     is_seed_withheld: bool,
     has_drawn: bool,
@@ -179,13 +186,15 @@ pub(crate) struct Replay {
     gates: Gates,
     repetition: Repetition,
     observation: Observation,
+    /// The next journal index and the number of operations at the latest [`Replay::probe_stuck_replay`].
+    probed_at: Option<(u32, u64)>,
     /// Ends the attempt after the current poll. User code cannot be interrupted, so it runs on until it awaits.
     failure: Option<AttemptFailure>,
 }
 
 impl Replay {
-    /// Also returns the handler's input.
-    pub(super) fn new(start: AttemptStart, kind: Kind) -> Result<(Self, Bytes), AttemptError> {
+    /// Also returns the handler's input. A replay has kilobytes, so it is built where it stays.
+    pub(super) fn new(start: AttemptStart, kind: Kind) -> Result<(Rc<RefCell<Self>>, Bytes), AttemptError> {
         let id = start.id;
         let malformed = |reason: String| AttemptError::Journal { id, reason };
         let mut rows = start.journal.iter().map(JournalRow::message).zip(0u32..);
@@ -203,7 +212,7 @@ impl Replay {
             headers: input.headers,
             awakeable_token: (&*input.awakeable_token).try_into().ok(),
             random_seed,
-            random: Random::new(random_seed),
+            random: None,
             is_seed_withheld: input.random_secret == Input::WITHHELD_SECRET,
             has_drawn: false,
             has_step_random: start.journal[0].has_step_random(),
@@ -213,7 +222,7 @@ impl Replay {
             may_free_key: start.level.has(level::KEY_WAITS),
             clock: start.clock,
         };
-        let mut replay = Self {
+        let shared = Rc::new(RefCell::new(Self {
             facts,
             journal: JournalCursor::default(),
             results: PendingResults::default(),
@@ -244,8 +253,11 @@ impl Replay {
             gates: Gates::new(input.random_secret != 0),
             repetition,
             observation: Observation::current(),
+            probed_at: None,
             failure: None,
-        };
+        }));
+
+        let mut replay = shared.borrow_mut();
         for (message, index) in rows {
             if message.code.is_notification() {
                 replay.queue_result(ResultEvent::decode(index, &message).map_err(malformed)?);
@@ -266,7 +278,8 @@ impl Replay {
         if let Some(earlier) = start.retries {
             replay.restore_retries(*earlier);
         }
-        Ok((replay, input.value.map(|value| value.content).unwrap_or_default()))
+        drop(replay);
+        Ok((shared, input.value.map(|value| value.content).unwrap_or_default()))
     }
 
     fn queue_command(&mut self, command: RecordedCommand) -> Result<(), String> {
@@ -315,7 +328,7 @@ impl Replay {
     }
 
     /// Removes an event and loads its result. Fails the attempt if the result cannot be read.
-    fn take_event(&mut self, place: usize) -> Option<ResultEvent> {
+    fn take_event(&mut self, place: Place) -> Option<ResultEvent> {
         let event = self.results.remove(place)?;
         if !event.is_unloaded {
             return Some(event);
@@ -382,7 +395,11 @@ impl Replay {
 
     /// Compares staged commands with the remaining journal, and emits those past its end.
     pub(crate) fn settle(&mut self) {
-        for message in self.outgoing.take_staged() {
+        if self.outgoing.staged().is_empty() {
+            return self.review_mark();
+        }
+        let mut staged = self.outgoing.take_staged();
+        for message in staged.drain(..) {
             if self.has_failed() {
                 return;
             }
@@ -398,6 +415,7 @@ impl Replay {
                 self.fail(failure, None);
             }
         }
+        self.outgoing.return_buffer(staged);
         self.review_mark();
     }
 
@@ -467,6 +485,17 @@ impl Replay {
         Random::new(self.facts.id.seed() ^ u64::from(failures)).fraction()
     }
 
+    /// Returns whether to poll once more before [`Replay::stuck_in_replay`] judges the code.
+    ///
+    /// A branch may have woken an earlier one, for example by releasing a lock. Only the next poll continues that branch.
+    pub(super) fn probe_stuck_replay(&mut self) -> bool {
+        if !self.is_replaying() || !self.ops.is_blocked() {
+            return false;
+        }
+        let position = (self.journal.next_index(), self.ops.begun());
+        self.probed_at.replace(position) != Some(position)
+    }
+
     /// Returns a mismatch if the code waits at a point where the journal continues.
     pub(super) fn stuck_in_replay(&mut self) -> Option<Failure> {
         if !self.is_replaying() || !self.ops.is_blocked() {
@@ -487,6 +516,7 @@ impl Replay {
         if kind != OpKind::Step {
             self.outgoing.close_window();
         }
+        self.results.recall(&on);
         self.ops.begin(on, kind, self.outgoing.staged_count())
     }
 
@@ -574,6 +604,7 @@ impl Replay {
         }
         self.check_abandoned(id);
         self.ops.abandon(id);
+        self.forget_lost_step(id);
         self.end_key_wait(id);
         self.permits.live.completed(id, false);
     }
@@ -586,6 +617,7 @@ impl Replay {
             // The result may change which steps the code polls.
             self.failures.expire_probe();
             self.permits.polls.expire_probe();
+            self.forget_lost_step(id);
             self.expire_key_probe();
             self.end_key_wait(id);
         }

@@ -91,12 +91,9 @@ impl UnloadedEntries {
         journal.read(index).map(|entry| entry.message())
     }
 
-    /// Returns whether a recorded command uses `completion`.
-    pub(super) fn uses(&self, index: u32, recorded: &RawMessage, completion: u32) -> bool {
-        match self.commands.get(&index) {
-            Some(ids) => ids.contains(&completion),
-            None => compare::completion_ids(recorded).contains(&completion),
-        }
+    /// Returns the completion ids that a recorded command uses.
+    pub(super) fn completion_ids(&self, index: u32, recorded: &RawMessage) -> Vec<u32> {
+        self.commands.get(&index).cloned().unwrap_or_else(|| compare::completion_ids(recorded))
     }
 
     /// Returns a recorded command with its payload.

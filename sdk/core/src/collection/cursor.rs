@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::ops::{Bound, ControlFlow};
 
+use abide_model::collection::gaps::{Gap, GapSet};
 use abide_model::collection::{CollectionId, EntryAnswer, EntryVisitor, QueryKind, index_key, scan_layered};
 use abide_model::command::Next;
 use abide_model::limits::ENTRY_KEY_BYTES_MAX;
@@ -12,10 +13,16 @@ use bytes::Bytes;
 use super::handle::{CollectionHandle, CollectionState};
 use crate::attempt::replay::entries_gone;
 use crate::attempt::scope;
+use crate::polling;
 
 /// Entries of the first page. Pages start small, because many callers take only a few entries.
 const PAGE_ENTRIES_MIN: u32 = 8;
 const PAGE_ENTRIES_MAX: u32 = 512;
+/// A page with unsaved entries ends at this multiple of its size. The next page reads some saved entries again.
+const MERGED_PAGE_FACTOR: usize = 4;
+
+/// Gaps among the unsaved changes. One arises as soon as they hide a whole first page.
+pub(super) type PendingGaps = GapSet<{ PAGE_ENTRIES_MIN as u64 }>;
 
 /// Yields encoded keys with their values.
 pub(super) struct EntryCursor<'a> {
@@ -66,36 +73,74 @@ impl<'a> EntryCursor<'a> {
 
     fn read_page(&mut self, backward: bool) {
         let collection = self.collection.current();
-        let state = collection.lock();
+        let mut state = collection.lock();
         if !self.follow(&state, backward) {
             self.from = self.to.clone();
             let failure = entries_gone(state.field.as_deref());
             let Some(replay) = scope::journaling() else { panic!("{}", failure.message) };
             return replay.borrow_mut().fail(failure, Some(Next::Fail(true)));
         }
-        let kind = if backward { QueryKind::Backward } else { QueryKind::Forward };
-        // A flow journals its bounds. The rest of a longer one cannot change its order relative to the key of a row.
-        let [start, end] = [&self.from, &self.to].map(|bound| bound.slice(..bound.len().min(ENTRY_KEY_BYTES_MAX + 1)));
-        let saved = if start < end { state.query(kind, start, end, self.page_entries) } else { EntryAnswer::default() };
+        let saved = self.query_saved(&state, backward);
+        let found = self.merge_page(&state, &saved, backward);
         self.page_entries = (self.page_entries * 4).min(PAGE_ENTRIES_MAX);
-        let mut from = self.from.clone();
-        let mut to = self.to.clone();
-        match saved.entries.last().filter(|_| saved.more) {
-            Some(last) if backward => (from, self.to) = (last.key.clone(), last.key.clone()),
-            Some(last) => (to, self.from) = (key_after(&last.key), key_after(&last.key)),
-            None => self.from = self.to.clone(),
+
+        // Gaps change the queries that a flow journals. A replay skips steps, so it would lack the gaps found in them.
+        if !polling::is_in_step() {
+            for gap in found {
+                state.gaps.insert(gap);
+            }
         }
+    }
+
+    /// Returns the next saved entries, starting after those that a known gap hides.
+    fn query_saved(&self, state: &CollectionState, backward: bool) -> EntryAnswer {
+        let (start, end) = match state.gaps.skip((&self.from, &self.to), backward).map(Bytes::copy_from_slice) {
+            Some(gap_start) if backward => (self.from.clone(), gap_start),
+            Some(gap_end) => (gap_end, self.to.clone()),
+            None => (self.from.clone(), self.to.clone()),
+        };
+
+        // A flow journals its bounds. The rest of a longer one cannot change its order relative to the key of a row.
+        let [start, end] = [start, end].map(|bound| bound.slice(..bound.len().min(ENTRY_KEY_BYTES_MAX + 1)));
+        let kind = if backward { QueryKind::Backward } else { QueryKind::Forward };
+        if start < end { state.query(kind, start, end, self.page_entries) } else { EntryAnswer::default() }
+    }
+
+    /// Applies the unsaved changes to `saved`, and moves the result from the unread range to one end of the cursor.
+    fn merge_page(&mut self, state: &CollectionState, saved: &EntryAnswer, backward: bool) -> Vec<Gap> {
+        let (from, to) = match saved.entries.last().filter(|_| saved.more) {
+            Some(last) if backward => (last.key.clone(), self.to.clone()),
+            Some(last) => (self.from.clone(), key_after(&last.key)),
+            None => (self.from.clone(), self.to.clone()),
+        };
+
+        // A flow takes all unsaved entries at once. The replay of an earlier release's journal could not always answer
+        // a further query, for example after the log was trimmed.
+        let is_journaled = scope::journaling().is_some();
+        let entries_max = if is_journaled { usize::MAX } else { MERGED_PAGE_FACTOR * self.page_entries as usize };
         let page = if backward { &mut self.back } else { &mut self.front };
         let visit: &mut EntryVisitor<'_> = &mut |key, value| {
             page.push_back((Bytes::copy_from_slice(key), value.clone()));
-            ControlFlow::Continue(())
+            if page.len() < entries_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        let pending = state.pending.range::<[u8], _>((Bound::Included(&*from), Bound::Excluded(&*to)));
-        let Ok(()) = scan_layered(pending, backward, visit, |visit| {
-            let mut values = saved.entries.iter().filter_map(|entry| Some((&entry.key, entry.value.as_ref()?)));
-            let _ = values.try_for_each(|(key, value)| visit(key, value));
-            Ok::<_, Infallible>(())
+
+        let Ok(found) = state.gaps.scan((&from, &to), backward, visit, |(from, to), tombstones, visit| {
+            let pending = state.pending.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
+            scan_layered(tombstones.counting(pending), backward, visit, |visit| {
+                let entries = saved.entries.iter().filter(|entry| (from..to).contains(&&*entry.key));
+                let mut values = entries.filter_map(|entry| Some((&entry.key, entry.value.as_ref()?)));
+                let _ = values.try_for_each(|(key, value)| visit(key, value));
+                Ok::<_, Infallible>(())
+            })
         });
+
+        let cut = page.back().filter(|_| page.len() >= entries_max).map(|(key, _)| key);
+        if backward {
+            self.to = cut.cloned().unwrap_or(from);
+        } else {
+            self.from = cut.map_or(to, |key| key_after(key));
+        }
+        found
     }
 }
 
@@ -118,3 +163,6 @@ impl DoubleEndedIterator for EntryCursor<'_> {
         self.back.pop_front().or_else(|| self.front.pop_back())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use super::cursor::PendingGaps;
 use super::fit::{EntryCheck, EntryFit};
 use super::inline::{self, Conversion, InlineEntries, PendingEntries};
 use super::key;
@@ -62,6 +63,8 @@ pub(crate) struct CollectionState {
     /// `None` until it is read.
     pub(crate) head: Option<CollectionHead>,
     pub(super) pending: PendingEntries,
+    /// The ranges in which `pending` has removed all entries. They last until the next save.
+    pub(super) gaps: PendingGaps,
     /// The growth of the rows if all of `pending` were written.
     bytes_added: i64,
     pub(super) is_changed: bool,
@@ -390,6 +393,9 @@ impl CollectionState {
         if let Some(inline) = &mut self.inline {
             inline.changed.insert(key.clone());
         }
+        if value.is_some() {
+            self.gaps.split_at(&key);
+        }
         if value.is_none() && key.len() > ENTRY_KEY_BYTES_MAX {
             // Such a key has no row, and a save would refuse its removal.
             self.pending.remove(&key);
@@ -421,6 +427,7 @@ impl CollectionState {
         self.begin_change();
         self.replaced = self.replaced.or(self.id.take());
         self.pending.clear();
+        self.gaps = PendingGaps::default();
         self.bytes_added = 0;
         self.inline = None;
         self.has_unchecked_keys = false;
@@ -441,6 +448,13 @@ impl CollectionState {
         }
     }
 
+    /// Makes the current contents the saved ones.
+    fn end_change(&mut self) {
+        self.is_changed = false;
+        self.saved = None;
+        self.gaps = PendingGaps::default();
+    }
+
     /// Drops the changes since the last save, including the refused ones.
     pub(super) fn revert(&mut self) {
         self.fault = None;
@@ -448,6 +462,7 @@ impl CollectionState {
         self.id = saved.id;
         self.head = saved.head;
         self.pending = saved.pending;
+        self.gaps = PendingGaps::default();
         self.bytes_added = saved.bytes_added;
         self.inline = saved.inline;
         self.has_unchecked_keys = saved.has_unchecked_keys;
@@ -500,8 +515,7 @@ impl CollectionState {
         self.pending.retain(|_, value| value.is_some());
         fields.insert(field, json.clone().into());
         self.inline = Some(InlineEntries::new(json, &self.pending));
-        self.is_changed = false;
-        self.saved = None;
+        self.end_change();
     }
 
     /// Takes the entries that become rows, and leaves the others in the field. Moving inline entries uses up `budget`.
@@ -574,8 +588,7 @@ pub(crate) fn take_changes(
             entries: entries.collect(),
             removed: false,
         }));
-        state.is_changed = false;
-        state.saved = None;
+        state.end_change();
         state.needs_id = false;
         fields.insert(field, state.json().into());
     }

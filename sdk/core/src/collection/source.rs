@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use abide_model::collection::gaps::GapSet;
 use abide_model::collection::{
     CollectionChange, CollectionHead, CollectionId, EntryAnswer, EntryChange, EntryQuery, EntryVisitor, QueryKind,
     StoredCollections, scan_layered,
@@ -17,6 +18,8 @@ use bytes::Bytes;
 const PAGE_BYTES_SOFT_MAX: usize = 256 << 10;
 /// Approximate memory of a change without its key and value, in bytes.
 const CHANGE_OVERHEAD_BYTES: usize = 128;
+/// Removed entries in a row that cost more than a second scan of the stored rows, which a jump over them takes.
+const GAP_TOMBSTONES_MIN: u64 = 32;
 
 thread_local! {
     /// The source for the collections that this thread is deserializing.
@@ -38,6 +41,8 @@ struct SavedEntries {
 struct WrittenCollection {
     head: CollectionHead,
     entries: BTreeMap<Bytes, Option<Bytes>>,
+    /// The ranges in which neither `entries` nor the stored rows below them show an entry.
+    gaps: GapSet<GAP_TOMBSTONES_MIN>,
 }
 
 /// Restores the previous source, also when user code panics.
@@ -79,7 +84,11 @@ impl EntrySource {
 
     /// Moves to a later version of the rows.
     pub(crate) fn replace(&self, stored: Option<StoredCollections>) {
-        self.lock().stored = stored;
+        let mut saved = self.lock();
+        saved.stored = stored;
+        for written in saved.written.values_mut() {
+            written.gaps = GapSet::default();
+        }
     }
 
     /// Makes proposed changes visible to later reads.
@@ -95,7 +104,12 @@ impl EntrySource {
             }
             let written = saved.written.entry(change.id).or_default();
             written.head = change.head;
-            written.entries.extend(change.entries.iter().map(|entry| (entry.key.clone(), entry.value.clone())));
+            for EntryChange { key, value } in &change.entries {
+                if value.is_some() {
+                    written.gaps.split_at(key);
+                }
+                written.entries.insert(key.clone(), value.clone());
+            }
         }
     }
 
@@ -145,10 +159,9 @@ impl SavedEntries {
         }
     }
 
-    fn page(&self, query: &EntryQuery) -> Result<EntryAnswer, ReadError> {
+    fn page(&mut self, query: &EntryQuery) -> Result<EntryAnswer, ReadError> {
         let id = query.id;
-        let from = &*query.from;
-        let to = &*query.to;
+        let bounds = (&*query.from, &*query.to);
         let backward = query.kind() == QueryKind::Backward;
         let mut answer = EntryAnswer::default();
         let mut bytes = 0;
@@ -158,14 +171,22 @@ impl SavedEntries {
             answer.more = answer.entries.len() >= query.limit as usize || bytes >= PAGE_BYTES_SOFT_MAX;
             if answer.more { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
-        let nothing = BTreeMap::new();
-        let written = self.written.get(&id).map_or(&nothing, |written| &written.entries);
-        scan_layered(
-            written.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to))),
-            backward,
-            visit,
-            |visit| self.stored(id).map_or(Ok(()), |stored| stored.scan(id, (from, to), backward, visit)),
-        )?;
+
+        let stored = self.stored(id);
+        let Some(written) = self.written.get(&id) else {
+            stored.map_or(Ok(()), |stored| stored.scan(id, bounds, backward, visit))?;
+            return Ok(answer);
+        };
+        let found = written.gaps.scan(bounds, backward, visit, |(from, to), tombstones, visit| {
+            let upper = written.entries.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to)));
+            scan_layered(tombstones.counting(upper), backward, visit, |visit| {
+                stored.map_or(Ok(()), |stored| stored.scan(id, (from, to), backward, visit))
+            })
+        })?;
+
+        for gap in found {
+            self.written.entry(id).or_default().gaps.insert(gap);
+        }
         Ok(answer)
     }
 }

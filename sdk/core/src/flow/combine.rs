@@ -2,7 +2,7 @@
 //!
 //! The code sees results one at a time in journal order ([`crate::attempt`]), so usually only one branch becomes ready
 //! per poll. Several can be ready if their results arrived during another `.await`; then the earliest result in the
-//! journal wins. Every poll visits all branches, so polling is deterministic too.
+//! journal wins. Every poll visits the branches by place ([`super::woken`]), so polling is deterministic too.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -13,8 +13,9 @@ use std::task::{Context, Poll};
 use super::Slept;
 #[cfg(feature = "sqlx")]
 use super::transact::Enclosure;
+use super::woken::WokenBranches;
 use crate::attempt::hash_order::check_operations;
-use crate::attempt::replay::{Contest, OpId, Replay};
+use crate::attempt::replay::{Contest, OpId, OuterOverlap, Replay};
 use crate::attempt::scope;
 use crate::error::{IntoTerminal, Terminal};
 
@@ -55,6 +56,10 @@ impl<F: Future> Branch<F> {
         }
     }
 
+    fn is_pending(&self) -> bool {
+        matches!(self, Self::Pending(_))
+    }
+
     fn take(&mut self) -> Option<F::Output> {
         match std::mem::replace(self, Self::Taken) {
             Self::Ready(_, output) => Some(output),
@@ -84,6 +89,31 @@ impl Drop for ContestScope {
     }
 }
 
+/// Lets the steps in the later branches of a join start beside the results of earlier ones, until it is dropped.
+struct JoinScope(Option<(Rc<RefCell<Replay>>, OuterOverlap)>);
+
+impl JoinScope {
+    fn enter() -> Self {
+        let replay = scope::current();
+        let outer = replay.as_ref().and_then(|replay| replay.borrow().enter_join());
+        Self(replay.zip(outer))
+    }
+
+    fn end_branch(&self) {
+        if let Some((replay, _)) = &self.0 {
+            replay.borrow_mut().end_branch();
+        }
+    }
+}
+
+impl Drop for JoinScope {
+    fn drop(&mut self) {
+        if let Some((replay, outer)) = &self.0 {
+            replay.borrow_mut().leave_join(*outer);
+        }
+    }
+}
+
 /// See [`crate::Flow::join`].
 #[must_use = "futures do nothing until they are awaited"]
 pub struct Join<A: Future, B: Future> {
@@ -103,8 +133,10 @@ impl<A: Future, B: Future> Future for Join<A, B> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         #[cfg(feature = "sqlx")]
         let _enclosure = Enclosure::Join.enter();
+        let join = JoinScope::enter();
         let this = &mut *self;
         let a = this.a.advance(cx);
+        join.end_branch();
         let b = this.b.advance(cx);
         if a.is_none() || b.is_none() {
             return Poll::Pending;
@@ -120,12 +152,15 @@ impl<A: Future, B: Future> Future for Join<A, B> {
 #[must_use = "futures do nothing until they are awaited"]
 pub struct JoinAll<F: Future> {
     branches: Vec<Branch<F>>,
+    woken: WokenBranches,
+    /// The number of branches that hold their result.
+    ready: usize,
 }
 
 impl<F: Future> JoinAll<F> {
     pub(super) fn new(all: impl Iterator<Item = F>) -> Self {
         check_operations(&all);
-        Self { branches: all.map(Branch::new).collect() }
+        Self { branches: all.map(Branch::new).collect(), woken: WokenBranches::default(), ready: 0 }
     }
 }
 
@@ -135,11 +170,18 @@ impl<F: Future> Future for JoinAll<F> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         #[cfg(feature = "sqlx")]
         let _enclosure = Enclosure::Join.enter();
-        let mut ready = true;
-        for branch in &mut self.branches {
-            ready &= branch.advance(cx).is_some();
+        let join = JoinScope::enter();
+        let Self { branches, woken, ready } = &mut *self;
+        woken.poll(branches.len(), cx, &mut |place, cx| {
+            let branch = &mut branches[place];
+            *ready += usize::from(branch.is_pending() && branch.advance(cx).is_some());
+            join.end_branch();
+        });
+        if *ready < branches.len() {
+            return Poll::Pending;
         }
-        if ready { Poll::Ready(self.branches.iter_mut().filter_map(Branch::take).collect()) } else { Poll::Pending }
+        *ready = 0;
+        Poll::Ready(branches.iter_mut().filter_map(Branch::take).collect())
     }
 }
 
@@ -183,12 +225,13 @@ impl<A: Future, B: Future> Future for Race<A, B> {
 #[must_use = "futures do nothing until they are awaited"]
 pub struct SelectAll<F: Future> {
     branches: Vec<Branch<F>>,
+    woken: WokenBranches,
 }
 
 impl<F: Future> SelectAll<F> {
     pub(super) fn new(all: impl Iterator<Item = F>) -> Self {
         check_operations(&all);
-        Self { branches: all.map(Branch::new).collect() }
+        Self { branches: all.map(Branch::new).collect(), woken: WokenBranches::default() }
     }
 }
 
@@ -200,13 +243,15 @@ impl<F: Future> Future for SelectAll<F> {
         let _enclosure = Enclosure::Race.enter();
         let _contest = ContestScope::enter(Contest::Race);
         let mut first: Option<(u64, usize)> = None;
-        for (place, branch) in self.branches.iter_mut().enumerate() {
-            let found = branch.advance(cx).map(|order| (order, place));
+        let Self { branches, woken } = &mut *self;
+        woken.poll(branches.len(), cx, &mut |place, cx| {
+            let found = branches[place].advance(cx).map(|order| (order, place));
             first = [first, found].into_iter().flatten().min();
-        }
+        });
         let winner = first.and_then(|(_, place)| Some((place, self.branches[place].take()?)));
         let Some(winner) = winner else { return Poll::Pending };
         self.branches.clear();
+        self.woken = WokenBranches::default();
         Poll::Ready(winner)
     }
 }

@@ -111,11 +111,15 @@ impl StepRunner {
 
     pub(super) fn may_start(&mut self, begun: &Begun) -> bool {
         let is_postponed = self.replay.borrow_mut().is_postponed(begun.op, begun.completion, &self.name);
-        match &mut self.limits {
+        let may_start = match &mut self.limits {
             _ if is_postponed => false,
             None => self.replay.borrow_mut().may_run(begun.op, self.start),
             Some(limits) => limits.may_run(begun.op, begun.completion),
+        };
+        if !may_start {
+            self.replay.borrow_mut().note_unstarted(begun.op);
         }
+        may_start
     }
 
     /// Returns the time of the start, or `None` if a limit has refused the step, which ends it.

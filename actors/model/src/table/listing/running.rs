@@ -3,14 +3,13 @@
 //! Every flow is listed when it starts and unlisted when it ends. Each command in between checks whether the listing
 //! changed. Decoding whole rows for that would cost more than the rest of the indexing.
 
-use prost::encoding::{WireType, decode_varint};
-
 use super::StatusKind;
 use crate::codec;
 use crate::id::InvocationId;
 use crate::raw::{ReadError, RowKey};
 use crate::table::key::KeyWriter;
 use crate::table::{Listings, Table};
+use crate::wire::{WireFields, WireValue};
 
 /// Tags of fields in an [`crate::table::InvocationRow`], which are stored in the order of their tags.
 mod row {
@@ -73,75 +72,25 @@ pub(super) fn key(invocation: InvocationId, stored: &[u8]) -> Result<Option<RowK
     if !runs {
         return Ok(None);
     }
-    let mut service = "";
-    let mut handler = "";
+    let mut service: &[u8] = &[];
+    let mut handler: &[u8] = &[];
     while let Some((tag, value)) = described.next()? {
         match (tag, value) {
-            (target::SERVICE, WireValue::Bytes(name)) => service = text(name)?,
-            (target::HANDLER, WireValue::Bytes(name)) => handler = text(name)?,
+            (target::SERVICE, WireValue::Bytes(name)) => service = name,
+            (target::HANDLER, WireValue::Bytes(name)) => handler = name,
             _ => break,
         }
     }
     let mut key = KeyWriter::new(Listings::TAG);
     key.u8(StatusKind::Running as u8);
-    key.text(service);
-    key.text(handler);
+    key.stored_text(service);
+    key.stored_text(handler);
     // Without a failure.
     key.u32(0);
     key.text("");
     key.u64(created_at);
     key.invocation(invocation);
     Ok(Some(key.finish()))
-}
-
-fn text(bytes: &[u8]) -> Result<&str, ReadError> {
-    std::str::from_utf8(bytes).map_err(|_| malformed())
-}
-
-#[cold]
-fn malformed() -> ReadError {
-    ReadError("a row of invocations does not decode".into())
-}
-
-/// Iterates over the fields of a protobuf message.
-struct WireFields<'a>(&'a [u8]);
-
-enum WireValue<'a> {
-    Number(u64),
-    Bytes(&'a [u8]),
-}
-
-#[expect(clippy::inline_always, reason = "a call costs more than reading a field")]
-impl<'a> WireFields<'a> {
-    #[inline(always)]
-    fn next(&mut self) -> Result<Option<(u32, WireValue<'a>)>, ReadError> {
-        if self.0.is_empty() {
-            return Ok(None);
-        }
-        let key = self.varint()?;
-        let tag = u32::try_from(key >> 3).map_err(|_| malformed())?;
-        let length = match WireType::try_from(key & 7).map_err(|_| malformed())? {
-            WireType::Varint => return Ok(Some((tag, WireValue::Number(self.varint()?)))),
-            WireType::LengthDelimited => usize::try_from(self.varint()?).map_err(|_| malformed())?,
-            WireType::SixtyFourBit => 8,
-            WireType::ThirtyTwoBit => 4,
-            WireType::StartGroup | WireType::EndGroup => return Err(malformed()),
-        };
-        let (bytes, rest) = self.0.split_at_checked(length).ok_or_else(malformed)?;
-        self.0 = rest;
-        Ok(Some((tag, WireValue::Bytes(bytes))))
-    }
-
-    #[inline(always)]
-    fn varint(&mut self) -> Result<u64, ReadError> {
-        match self.0.split_first() {
-            Some((&byte, rest)) if byte < 0x80 => {
-                self.0 = rest;
-                Ok(byte.into())
-            }
-            _ => decode_varint(&mut self.0).map_err(|_| malformed()),
-        }
-    }
 }
 
 #[cfg(test)]

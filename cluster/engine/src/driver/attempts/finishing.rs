@@ -186,12 +186,14 @@ impl Attempts {
         }
     }
 
-    /// Takes the command of a draining attempt. Returns any other.
+    /// Returns whether [`Attempts::relay`] may take a command.
     #[inline]
+    pub(crate) fn has_finishing(&self) -> bool {
+        !self.finishing.attempts.is_empty()
+    }
+
+    /// Takes the command of a draining attempt. Returns any other.
     pub(crate) fn relay(&mut self, body: Body) -> Option<Body> {
-        if self.finishing.attempts.is_empty() {
-            return Some(body);
-        }
         let Some((id, number)) = attempt_of(&body) else { return Some(body) };
         let is_author = |attempt: &&mut FinishingAttempt| attempt.flow.reference.number() == number;
         let Some(attempt) = self.finishing.attempts.get_mut(&id).filter(is_author) else { return Some(body) };

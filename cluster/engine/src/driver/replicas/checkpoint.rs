@@ -17,8 +17,8 @@ use crate::cluster::Cluster;
 use crate::driver::fatal::Fatal;
 use crate::driver::settings::Writers;
 
-/// Commands applied between two checkpoints, across a driver's partitions. After a crash each driver replays at most
-/// twice this number: the commands of the checkpoint in flight and those since it began.
+/// Applied commands of a driver's partitions that no checkpoint has begun to write. After a crash each driver replays
+/// these and the commands of the checkpoints in flight, which is at most about twice this number.
 const REPLAY_COMMANDS_SOFT_MAX: usize = 32_768;
 
 /// Bytes at which a batch of checkpoints ends. A sync of the log waits while the disk writes a batch, and the driver
@@ -178,29 +178,33 @@ fn write_jobs(jobs: Vec<CheckpointJob>, report: &Sender<CheckpointReport>, write
     outcome
 }
 
+/// The bytes or the commands of a partition that await a checkpoint.
 #[derive(Clone, Copy)]
-struct OverlaySize {
+struct Backlog {
     partition: PartitionId,
-    bytes: usize,
+    size: usize,
 }
 
-/// Returns the largest overlays if all together exceed `limit`. Writing all at once would delay requests for longer.
+/// Returns the partitions with the largest backlogs if all together exceed `limit`.
+///
+/// Writing all at once would delay requests for longer. It would also write each partition almost twice as often under
+/// the same limit, and each checkpoint stores the flows in flight, which the next one deletes.
 ///
 /// The others leave an eighth of `limit` free, so that the checkpoints of small partitions still share a sync.
-fn largest_overlays(sizes: impl Iterator<Item = OverlaySize> + Clone, limit: usize) -> BTreeSet<PartitionId> {
+fn largest_backlogs(backlogs: impl Iterator<Item = Backlog> + Clone, limit: usize) -> BTreeSet<PartitionId> {
     let mut largest = BTreeSet::new();
-    let mut remaining: usize = sizes.clone().map(|size| size.bytes).sum();
+    let mut remaining: usize = backlogs.clone().map(|backlog| backlog.size).sum();
     if remaining <= limit {
         return largest;
     }
-    let mut sizes: Vec<_> = sizes.collect();
-    sizes.sort_by_key(|size| Reverse(size.bytes));
-    for size in sizes {
+    let mut backlogs: Vec<_> = backlogs.collect();
+    backlogs.sort_by_key(|backlog| Reverse(backlog.size));
+    for backlog in backlogs {
         if remaining <= limit - limit / 8 {
             break;
         }
-        remaining -= size.bytes;
-        largest.insert(size.partition);
+        remaining -= backlog.size;
+        largest.insert(backlog.partition);
     }
     largest
 }
@@ -208,13 +212,13 @@ fn largest_overlays(sizes: impl Iterator<Item = OverlaySize> + Clone, limit: usi
 impl Replicas {
     /// Begins the checkpoints that are due by size, length or age, or that an export or a compaction waits for.
     pub(crate) fn begin_checkpoints(&mut self) -> Result<(), Fatal> {
-        let sizes = self
-            .open
-            .iter()
-            .map(|(&partition, local)| OverlaySize { partition, bytes: local.partition.view().active_bytes() });
-        let largest = largest_overlays(sizes, self.settings.overlay_bytes);
-        let commands: usize = self.open.values().map(|local| local.commands).sum();
-        let is_long = commands > REPLAY_COMMANDS_SOFT_MAX;
+        let open = self.open.iter();
+        let bytes =
+            open.clone().map(|(&partition, local)| Backlog { partition, size: local.partition.view().active_bytes() });
+        let commands = open.map(|(&partition, local)| Backlog { partition, size: local.commands });
+        let largest = largest_backlogs(bytes, self.settings.overlay_bytes);
+        let longest = largest_backlogs(commands, REPLAY_COMMANDS_SOFT_MAX);
+
         let now = Instant::now();
         let old_before = now.checked_sub(self.settings.checkpoint_interval);
         for (&id, local) in &mut self.open {
@@ -222,7 +226,7 @@ impl Replicas {
             let view = local.partition.view();
             let is_wanted =
                 local.durable < local.checkpoint_goal && local.checkpoint_goal <= local.partition.applied_index();
-            let is_due = largest.contains(&id) || is_long || is_old || is_wanted || view.is_sealed();
+            let is_due = largest.contains(&id) || longest.contains(&id) || is_old || is_wanted || view.is_sealed();
             // An overlay has one frozen layer, which the previous checkpoint holds until it is durable.
             if !is_due || view.is_frozen() {
                 continue;
@@ -303,13 +307,34 @@ mod tests {
     #[test]
     fn overlays_above_the_limit_free_an_eighth_from_the_largest() {
         let selected = |sizes: &[usize]| {
-            let sizes = (0..).zip(sizes).map(|(id, &bytes)| OverlaySize { partition: PartitionId(id), bytes });
-            Vec::from_iter(largest_overlays(sizes, 80).into_iter().map(|partition| partition.0))
+            let sizes = (0..).zip(sizes).map(|(id, &size)| Backlog { partition: PartitionId(id), size });
+            Vec::from_iter(largest_backlogs(sizes, 80).into_iter().map(|partition| partition.0))
         };
         assert!(selected(&[20, 40, 20]).is_empty());
         assert_eq!(selected(&[20, 41, 20]), [1]);
         assert_eq!(selected(&[90, 1, 80]), [0, 2]);
         assert_eq!(selected(&[1; 81]).len(), 11);
+    }
+
+    #[test]
+    fn even_load_writes_each_partition_less_often_within_the_limit() {
+        const LIMIT: usize = 1_024;
+        const ROUNDS: usize = 40;
+        for partitions in [8, 32] {
+            let mut commands = vec![0; partitions];
+            let mut checkpoints = 0;
+            for command in 0..ROUNDS * LIMIT {
+                commands[command % partitions] += 1;
+                let backlogs = (0..).zip(&commands).map(|(id, &size)| Backlog { partition: PartitionId(id), size });
+                for partition in largest_backlogs(backlogs, LIMIT) {
+                    commands[partition.0 as usize] = 0;
+                    checkpoints += 1;
+                }
+                assert!(commands.iter().sum::<usize>() <= LIMIT);
+            }
+            // Writing all partitions at the limit would take one checkpoint for each round and partition.
+            assert!(checkpoints * 10 <= ROUNDS * partitions * 6, "{checkpoints} for {partitions} partitions");
+        }
     }
 
     #[test]
@@ -342,15 +367,16 @@ mod tests {
 
     /// The number of commands bounds the replay after a crash, however small they are.
     #[test]
-    fn many_commands_make_a_checkpoint_due() {
+    fn many_commands_make_only_their_partition_due() {
         let (mut driver, host) = idle_driver();
         let id = PartitionId(0);
         driver.replicas.begin_checkpoints().unwrap();
         assert!(!driver.replicas.open[&id].partition.view().is_frozen());
         driver.replicas.open.get_mut(&id).unwrap().commands = 1 << 20;
+        driver.replicas.open.get_mut(&PartitionId::META).unwrap().commands = 1;
         driver.replicas.begin_checkpoints().unwrap();
         assert!(driver.replicas.open[&id].partition.view().is_frozen());
-        assert_eq!(driver.replicas.open[&id].commands, 0);
+        assert_eq!([id, PartitionId::META].map(|id| driver.replicas.open[&id].commands), [0, 1]);
         host.stop();
     }
 

@@ -50,6 +50,19 @@ impl Replicas {
         alone.try_for_each(|local| local.handle(Input::Campaign))
     }
 
+    /// Makes the leaders send heartbeats without a tick, and returns their partitions. It omits a leader whose write
+    /// hangs, because its followers should replace it.
+    pub(crate) fn send_heartbeats(&mut self) -> Result<Vec<PartitionId>, Fatal> {
+        let mut led = Vec::new();
+        for (&id, local) in &mut self.open {
+            if local.leadership().is_some() && !local.partition.is_alone() && local.stalled_ticks <= STALLED_TICKS_MAX {
+                local.handle(Input::Heartbeat)?;
+                led.push(id);
+            }
+        }
+        Ok(led)
+    }
+
     /// Announces a new leadership to the handler threads and the router.
     pub(crate) fn lead(&mut self, id: PartitionId, term: u64, host: &mut HostQueue) -> Result<(), Fatal> {
         tracing::info!(partition = %id, term, "leading");

@@ -42,7 +42,7 @@ use crate::request::Accepted;
 /// A forwarded or retried call.
 pub(super) struct CallCopy {
     pub(super) partition: PartitionId,
-    pub(super) invoke: Invoke,
+    pub(super) invoke: Box<Invoke>,
     pub(super) since: u64,
     /// Receives the new `since`. Only a first copy has it.
     pub(super) start_over: Option<oneshot::Sender<u64>>,
@@ -53,13 +53,13 @@ impl Requests {
     pub(super) fn propose_call(
         &mut self,
         partition: PartitionId,
-        invoke: Invoke,
+        invoke: Box<Invoke>,
         responder: Responder,
         replicas: &mut Replicas,
     ) -> Result<(), Fatal> {
         let Some(id) = invoke.id() else { return Ok(()) };
         let request = self.waiters.call(partition, id, CallVariant::of(&invoke), responder);
-        replicas.propose(partition, Command { request, body: Some(Body::Invoke(Box::new(invoke))) })
+        replicas.propose(partition, Command { request, body: Some(Body::Invoke(invoke)) })
     }
 
     pub(super) fn call_copy(
@@ -100,7 +100,7 @@ impl Requests {
             }
             (RecentRequest::NotDone, _) if is_turn && (!is_logged_first || invoke.needs_authorize) => {
                 let leadership = replicas.leadership(partition);
-                let call = DirectCall { leadership, is_logged_first, ..DirectCall::new(partition, invoke, responder) };
+                let call = DirectCall { leadership, is_logged_first, ..DirectCall::new(partition, *invoke, responder) };
                 pass_to_host(id, call, host);
             }
             (RecentRequest::NotDone, _) => return self.propose_call(partition, invoke, responder, replicas),
@@ -116,7 +116,7 @@ impl Requests {
     pub(super) fn send_copy(
         &mut self,
         partition: PartitionId,
-        invoke: Invoke,
+        invoke: Box<Invoke>,
         copy: SendCopy,
         responder: SendResponder,
         replicas: &mut Replicas,
@@ -156,12 +156,12 @@ impl Requests {
         &mut self,
         partition: PartitionId,
         id: InvocationId,
-        invoke: Invoke,
+        invoke: Box<Invoke>,
         responder: SendResponder,
         replicas: &mut Replicas,
     ) -> Result<(), Fatal> {
         let request = self.waiters.send(partition, id, invoke.request_token, responder);
-        replicas.propose(partition, Command { request, body: Some(Body::Invoke(Box::new(invoke))) })
+        replicas.propose(partition, Command { request, body: Some(Body::Invoke(invoke)) })
     }
 }
 

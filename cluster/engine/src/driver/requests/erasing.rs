@@ -128,7 +128,7 @@ impl Requests {
             return Ok(());
         }
         let call = call.into_owned();
-        self.propose_call(call.partition, *call.invoke, call.responder, replicas)
+        self.propose_call(call.partition, call.invoke, call.responder, replicas)
     }
 
     #[cold]

@@ -37,14 +37,15 @@ pub(crate) enum SendCopy {
     Retry { since: u64, retained: bool },
 }
 
-/// A request to the tables of a partition.
+/// A request to the tables of a partition. An [`Invoke`] is boxed, because each move would copy about 500 bytes.
+#[allow(clippy::large_enum_variant, reason = "every query is boxed as a whole")]
 pub(crate) enum Query {
     /// Accepts an invocation and answers with its result. See [`abide_host::DirectCall::leadership`].
-    Call { partition: PartitionId, invoke: Invoke, leadership: Option<u64>, responder: Responder },
+    Call { partition: PartitionId, invoke: Box<Invoke>, leadership: Option<u64>, responder: Responder },
     /// Accepts an invocation and answers once it is committed.
     Send {
         partition: PartitionId,
-        invoke: Invoke,
+        invoke: Box<Invoke>,
         copy: SendCopy,
         responder: oneshot::Sender<Result<Accepted, Refusal>>,
     },
@@ -53,18 +54,18 @@ pub(crate) enum Query {
     /// Returns an invocation's result, if it has one.
     Output { partition: PartitionId, id: InvocationId, responder: oneshot::Sender<Result<Option<Completion>, Refusal>> },
     /// Retries a call that may have run. `since` is an index that was applied before its first copy left.
-    Again { partition: PartitionId, invoke: Invoke, since: u64, responder: Responder },
+    Again { partition: PartitionId, invoke: Box<Invoke>, since: u64, responder: Responder },
     /// The first copy of a forwarded call, with `since` as in [`Query::Again`]. If a retry may have overtaken it, it is
     /// dropped and `forgotten` receives a newer index.
     PassedOn {
         partition: PartitionId,
-        invoke: Invoke,
+        invoke: Box<Invoke>,
         since: u64,
         forgotten: oneshot::Sender<u64>,
         responder: Responder,
     },
     /// Runs a shared turn on the local replica once that is fresh enough.
-    Read { partition: PartitionId, invoke: Invoke, freshness: Freshness, responder: Responder },
+    Read { partition: PartitionId, invoke: Box<Invoke>, freshness: Freshness, responder: Responder },
     /// Inspects the tables. `caller` is alive while the result is awaited.
     Inspect { partition: PartitionId, inspection: Inspection, caller: Weak<()> },
     /// Takes a snapshot of the tables with these tags once the local replica is fresh enough.

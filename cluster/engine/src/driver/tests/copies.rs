@@ -63,21 +63,21 @@ impl Steps {
 
     fn call(&mut self, invoke: &Invoke) -> Answer {
         let (responder, answer) = oneshot::channel();
-        let query = Query::Call { partition: P0, invoke: invoke.clone(), leadership: None, responder };
+        let query = Query::Call { partition: P0, invoke: Box::new(invoke.clone()), leadership: None, responder };
         self.query(query);
         answer
     }
 
     fn again(&mut self, invoke: &Invoke) -> Answer {
         let (responder, answer) = oneshot::channel();
-        self.query(Query::Again { partition: P0, invoke: invoke.clone(), since: 0, responder });
+        self.query(Query::Again { partition: P0, invoke: Box::new(invoke.clone()), since: 0, responder });
         answer
     }
 
     fn send(&mut self, invoke: &Invoke, since: Option<u64>) -> oneshot::Receiver<Result<Accepted, Refusal>> {
         let (responder, answer) = oneshot::channel();
         let copy = since.map_or(SendCopy::Unchecked, |since| SendCopy::Retry { since, retained: false });
-        self.query(Query::Send { partition: P0, invoke: invoke.clone(), copy, responder });
+        self.query(Query::Send { partition: P0, invoke: Box::new(invoke.clone()), copy, responder });
         answer
     }
 
@@ -97,7 +97,7 @@ impl Steps {
     fn forward(&mut self, invoke: &Invoke, since: u64) -> (Answer, oneshot::Receiver<u64>) {
         let (responder, answer) = oneshot::channel();
         let (forgotten, index) = oneshot::channel();
-        self.query(Query::PassedOn { partition: P0, invoke: invoke.clone(), since, forgotten, responder });
+        self.query(Query::PassedOn { partition: P0, invoke: Box::new(invoke.clone()), since, forgotten, responder });
         (answer, index)
     }
 
@@ -253,7 +253,7 @@ fn output_of_an_earlier_leadership_is_refused() {
     steps.submit(abide_host::HostRequest { partition: P0, leadership: before, job });
 
     let (responder, mut flow) = oneshot::channel();
-    let query = Query::Call { partition: P0, invoke: add(3), leadership: Some(before), responder };
+    let query = Query::Call { partition: P0, invoke: Box::new(add(3)), leadership: Some(before), responder };
     steps.query(query);
 
     steps.step();
@@ -308,7 +308,7 @@ fn send_overtaken_by_its_retry_is_dropped() {
     let (responder, _answer) = oneshot::channel();
     let (start_over, mut index) = oneshot::channel();
     let copy = SendCopy::First { since, start_over };
-    steps.query(Query::Send { partition: P0, invoke: add(1), copy, responder });
+    steps.query(Query::Send { partition: P0, invoke: Box::new(add(1)), copy, responder });
     steps.step();
     assert!(index.try_recv().unwrap() > since);
     assert!(!steps.is_active(&add(1)));
@@ -338,7 +338,7 @@ fn assert_accepted_only_as_standby(mut steps: Steps, send: &Invoke) {
     for (retained, expected) in [(false, Err(Refusal::OutcomeUnknown)), (true, Ok(true)), (false, Ok(true))] {
         let (responder, mut answer) = oneshot::channel();
         let copy = SendCopy::Retry { since: 1, retained };
-        steps.query(Query::Send { partition: P0, invoke: send.clone(), copy, responder });
+        steps.query(Query::Send { partition: P0, invoke: Box::new(send.clone()), copy, responder });
         steps.step();
         assert_eq!(answer.try_recv().unwrap().map(|accepted| accepted.known), expected);
     }
@@ -352,7 +352,7 @@ fn retained_send_retried_after_purge_has_unknown_outcome() {
     let retry = |steps: &mut Steps, invoke: &Invoke, since| {
         let (responder, mut answer) = oneshot::channel();
         let copy = SendCopy::Retry { since, retained: true };
-        steps.query(Query::Send { partition: P0, invoke: invoke.clone(), copy, responder });
+        steps.query(Query::Send { partition: P0, invoke: Box::new(invoke.clone()), copy, responder });
         steps.step();
         answer.try_recv().unwrap().map(|accepted| accepted.known)
     };

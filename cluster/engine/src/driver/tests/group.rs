@@ -111,7 +111,7 @@ impl Group {
     /// Starts a linearizable read. It has no target, so the driver answers it without a handler.
     fn read(&mut self, index: usize) -> crate::request::ResultReceiver {
         let (responder, answer) = oneshot::channel();
-        let invoke = abide_model::command::Invoke::default();
+        let invoke = Box::default();
         let read = Query::Read { partition: P0, invoke, freshness: Freshness::Linear, responder };
         self.drivers[index].on_event(Event::Query(Box::new(read))).unwrap();
         answer
@@ -133,6 +133,20 @@ fn read_during_a_round_starts_the_next_round_without_a_tick() {
     group.step();
     assert!(first.try_recv().is_ok() && second.try_recv().is_err());
     assert_eq!(group.drivers[0].time_to_work(), Some(Duration::ZERO));
+}
+
+#[test]
+fn leader_in_a_long_pass_sends_heartbeats_without_a_tick() {
+    let mut group = Group::new(3, 0);
+    let frames_of_a_pass = |group: &mut Group| {
+        group.sent[0].0.lock().unwrap().clear();
+        group.drivers[0].replicas.mark_dirty(P0);
+        group.drivers[0].collect_writes().unwrap();
+        group.sent[0].0.lock().unwrap().len()
+    };
+    assert_eq!(frames_of_a_pass(&mut group), 0);
+    group.drivers[0].due.delay_tick();
+    assert_eq!(frames_of_a_pass(&mut group), 2);
 }
 
 #[test]

@@ -157,7 +157,7 @@ async fn repeated_send_reaches_driver_as_retry() {
         else {
             panic!("no send")
         };
-        assert_eq!((sent, retained), (invoke.clone(), trusts_tables));
+        assert_eq!((*sent, retained), (invoke.clone(), trusts_tables));
         responder.send(expected.clone()).unwrap();
         let response = match served.await.unwrap() {
             PeerResponse::Accepted(accepted) => Ok(accepted.read().unwrap()),

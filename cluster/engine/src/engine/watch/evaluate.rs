@@ -107,7 +107,7 @@ impl Watches {
         let is_linear = is_linear || !signal.is_replica_current();
         let freshness = if is_linear { Freshness::Linear } else { Freshness::Stale };
         let (responder, result) = oneshot::channel();
-        let query = Query::Read { partition: *partition, invoke: invoke.clone(), freshness, responder };
+        let query = Query::Read { partition: *partition, invoke: Box::new(invoke.clone()), freshness, responder };
         let patience = LOCAL_TIMEOUT + self.time_of_deployment(invoke);
         let result = match self.router.driver().query(query) {
             // A node without peers always answers, and the clock of a test world must not jump to a timeout.

@@ -17,6 +17,7 @@ use abide_storage::{
 };
 use bytes::Bytes;
 
+use super::network::FRAME_BYTES_MAX;
 use crate::cluster::wire::{Frame, Proposal, RaftMessage};
 use crate::driver::{Fatal, Unsaved};
 use crate::engine::Engine;
@@ -85,16 +86,23 @@ pub(super) struct MachineHooks {
 }
 
 impl MachineHooks {
-    pub(super) fn edit_frame(&self, to: NodeId, bytes: Bytes) -> Bytes {
+    /// Passes a frame to the hooks. Returns `None` if a message would be too large without the compression of
+    /// its entries. The simulator's data shrinks to less than half, but a user's data may not shrink at all.
+    pub(super) fn edit_frame(&self, to: NodeId, bytes: Bytes) -> Option<Bytes> {
         let mut frame: Frame = codec::decode("a frame", &bytes).expect("this build encoded the frame");
         let mut contents = FrameContents {
             messages: frame.letters.drain(..).filter_map(|it| Some((it.partition, it.message?))).collect(),
             commands: frame.proposals.drain(..).filter_map(|it| Some((it.partition, it.command?))).collect(),
             cut: frame.status.as_ref().map_or(0, |status| status.cut),
         };
-        if !self.hooks.send(self.place, to, &mut contents) {
-            return bytes;
+        let is_edited = self.hooks.send(self.place, to, &mut contents);
+        if contents.messages.iter().any(|(_, message)| message.data_bytes() > FRAME_BYTES_MAX) {
+            return None;
         }
+        if !is_edited {
+            return Some(bytes);
+        }
+
         for (partition, message) in contents.messages {
             frame.letters.push(RaftMessage { partition, message: Some(message) });
         }
@@ -104,7 +112,7 @@ impl MachineHooks {
         if let Some(status) = &mut frame.status {
             status.cut = contents.cut;
         }
-        codec::encode(&frame)
+        Some(codec::encode(&frame))
     }
 
     /// Passes the captured states of all partitions except meta to the hooks.

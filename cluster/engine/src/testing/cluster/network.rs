@@ -41,7 +41,7 @@ const RESET: Duration = Duration::from_millis(2);
 const FRAMES_MAX: usize = 4_096;
 /// Maximum frame size in bytes; larger frames are dropped. It is an eighth of the real limit, so a smaller backlog
 /// exposes oversized frames. Simulated commands must not exceed 3 MiB.
-const FRAME_BYTES_MAX: usize = 4 << 20;
+pub(super) const FRAME_BYTES_MAX: usize = 4 << 20;
 /// Snapshots travel in pieces of this size, so that frames can interleave.
 const PIECE_BYTES: usize = 64 << 10;
 
@@ -484,7 +484,9 @@ pub(crate) struct NetworkSender {
 
 impl FrameSender for NetworkSender {
     fn send(&self, to: NodeId, frame: Bytes) {
-        self.network.send_frame(self.node, to, self.hooks.edit_frame(to, frame));
+        if let Some(frame) = self.hooks.edit_frame(to, frame) {
+            self.network.send_frame(self.node, to, frame);
+        }
     }
 }
 

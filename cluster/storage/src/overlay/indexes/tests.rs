@@ -1,7 +1,10 @@
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
+use abide_model::collection::gaps::successor;
 use abide_model::table::IndexRows;
-use abide_model::view::{Write, WriteOp};
+use abide_model::view::{RowKey, Write, WriteOp};
 use proptest::prelude::*;
 
 use super::*;
@@ -13,7 +16,7 @@ fn key(number: u8) -> RowKey {
 
 /// Returns a snapshot that reports every range between two rows.
 fn eager(overlay: &Overlay) -> IndexSnapshot {
-    IndexSnapshot { slow_step: Duration::ZERO, ..overlay.indexes().unwrap() }
+    IndexSnapshot { slow_step: SlowStep::ANY, ..overlay.indexes().unwrap() }
 }
 
 fn rows(view: &IndexSnapshot, range: Range<u8>, backward: bool, limit: usize) -> Vec<u8> {
@@ -35,10 +38,9 @@ fn second_scan_skips_the_store_on_both_sides_of_a_recent_row() {
     let mut overlay = Overlay::new(0, Arc::new(MemState::new()));
     put(&mut overlay, 100);
     assert_eq!(rows(&eager(&overlay), 0..200, false, 1), [100]);
-    assert_eq!(
-        Vec::from_iter(eager(&overlay).gaps.segments(key(0)..key(200), false)),
-        [key(100)..successor(&key(100))]
-    );
+    let gaps = eager(&overlay).gaps.known();
+    assert_eq!(gaps.skip((&key(0), &key(200)), false), Some(&*key(100)));
+    assert_eq!(gaps.skip((&key(0), &key(200)), true), Some(&*successor(&key(100))));
 }
 
 #[test]

@@ -108,6 +108,18 @@ fn short_flow_never_enters_the_ordered_map() {
 }
 
 #[test]
+fn flows_one_after_another_share_a_record_and_no_row() {
+    let mut overlay = Overlay::new(0, Arc::new(MemState::new()));
+    for (unique, entries) in [(1, 6), (2, 2), (1, 3)] {
+        let keys = flow_keys(id(unique), entries);
+        overlay.apply(keys.iter().cloned().map(insert));
+        assert_scan(&overlay, &keys.iter().map(|key| (key.clone(), "value".into())).collect(), &[], &[u8::MAX]);
+        overlay.apply(keys.into_iter().map(|key| Write { key, op: WriteOp::Delete }));
+    }
+    assert_eq!(overlay.recent.records.len(), 1);
+}
+
+#[test]
 fn rows_beyond_the_limits_move_to_the_ordered_map() {
     let mut overlay = Overlay::new(0, Arc::new(MemState::new()));
     let mut keys = flow_keys(id(0), JOURNAL_ENTRIES_MAX as u32 + 5);

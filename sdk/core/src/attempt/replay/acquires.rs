@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use abide_model::permit::{AcquireChange, LimitSpec, PermitRequest};
 use abide_model::protocol::{Code, Failure, NotificationId, RawMessage};
 
-use super::{OpId, RecordedCommand, Replay};
+use super::{OpId, Place, RecordedCommand, Replay};
 
 /// The journaled requests that the code has not reached, by completion id. `None` marks one that the code is known to
 /// leave out.
@@ -128,8 +128,8 @@ impl Replay {
         }
     }
 
-    fn result_place(&self, completion: u32) -> Option<usize> {
-        self.results.find(|event| event.on == NotificationId::Completion(completion))
+    fn result_place(&self, completion: u32) -> Option<Place> {
+        self.results.find_on(&NotificationId::Completion(completion))
     }
 
     pub(super) fn report_acquire(&mut self, change: AcquireChange) {

@@ -9,7 +9,7 @@
 //!
 //! A call that begins while the cancellation waits is *withheld*. A loop of quick calls would otherwise never end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
 
 use abide_model::handover::CUT_OFF_GATE;
@@ -116,7 +116,7 @@ impl Replay {
     pub(super) fn settle_callees(&mut self) -> CalleeProgress {
         // A callee without a known id would keep running and hold its key.
         if let Some(unknown) = self.ops.unknown_callee() {
-            let Some(place) = self.results.find(|event| event.on == *unknown) else { return CalleeProgress::Waiting };
+            let Some(place) = self.results.find_on(unknown) else { return CalleeProgress::Waiting };
             self.reveal_event(place);
             return CalleeProgress::Revealed;
         }
@@ -155,23 +155,25 @@ impl Replay {
     }
 
     /// Reads the results in journal order, so that a replay stops at the same one.
-    fn await_outcomes(&mut self, mut open: Vec<Callee>) -> CalleeProgress {
+    fn await_outcomes(&mut self, callees: Vec<Callee>) -> CalleeProgress {
+        let by_result = |callee: Callee| (NotificationId::Completion(callee.completion), callee);
+        let mut open: BTreeMap<_, _> = callees.into_iter().map(by_result).collect();
         let timer = self.cancellations.callees.timer.unwrap_or_else(|| self.begin_callee_timer());
         let awaited = open.len();
         let mut next = None;
         let mut latest = 0;
         let mut has_expired = !self.ops.is_blocked_on(timer);
-        for (place, event) in self.results.events().enumerate() {
+        for (place, event) in self.results.events() {
             latest = event.index;
             has_expired |= self.ops.notification_of(timer) == Some(&event.on);
             if has_expired {
                 break;
             }
-            let callee = open.iter().position(|callee| event.on == NotificationId::Completion(callee.completion));
-            match callee {
-                Some(callee) if event.result.is_err() => drop(open.remove(callee)),
-                None if !self.ops.is_timeout(&event.on) => {}
-                _ => next = Some((place, callee.is_some())),
+            let is_outcome = open.contains_key(&event.on);
+            if is_outcome && event.result.is_err() {
+                open.remove(&event.on);
+            } else if is_outcome || self.ops.is_timeout(&event.on) {
+                next = Some((place, is_outcome));
             }
             if next.is_some() || open.is_empty() {
                 break;
@@ -190,7 +192,7 @@ impl Replay {
             return CalleeProgress::Waiting;
         }
         self.handled.reveal(latest);
-        for callee in open {
+        for callee in open.into_values() {
             let operation = format!("call {}", callee.id);
             if !self.has_gate(&format!("{CUT_OFF_GATE}{operation}")) {
                 self.report_cut_off(&operation);

@@ -27,7 +27,7 @@ use abide_model::table::Awaiting;
 
 use super::callees::{CalleeProgress, CancelledCallees, WithheldCall};
 use super::lost_steps::LostSteps;
-use super::{OpId, Replay};
+use super::{OpId, Place, Replay};
 use crate::error::Terminal;
 
 /// Name of the metadata in which a cancellation names a step or a call that it has cut off.
@@ -99,7 +99,7 @@ impl Replay {
 
     /// Reveals the cancellation at `place`, or one result that it waits for. Returns whether to poll the code again.
     #[cold]
-    pub(super) fn advance_cancellation(&mut self, place: usize) -> bool {
+    pub(super) fn advance_cancellation(&mut self, place: Place) -> bool {
         if self.stop_steps() {
             return true;
         }
@@ -197,9 +197,7 @@ impl Replay {
         if let Some(&NotificationId::Completion(completion)) = self.ops.notification_of(op) {
             self.steps.remove_running(completion);
         }
-        if let Some(lost) = &mut self.cancellations.lost {
-            lost.forget(op);
-        }
+        self.forget_lost_step(op);
         self.cancellations.failed.remove(&op);
         self.report_cut_off(&format!("step `{name}`"));
     }
@@ -218,7 +216,7 @@ impl Replay {
     }
 
     /// Reveals the cancellation at `place`.
-    fn interrupt(&mut self, place: usize) {
+    fn interrupt(&mut self, place: Place) {
         let interrupted = self.interrupted();
         self.report_failed_steps(&interrupted);
 
@@ -248,10 +246,7 @@ impl Replay {
     }
 
     pub(super) fn cancellation_index(&self) -> Option<u32> {
-        if !self.results.has_cancel() {
-            return None;
-        }
-        self.results.events().find(|event| event.is_cancel()).map(|event| event.index)
+        self.results.cancel_indices().next()
     }
 
     /// Returns whether an earlier attempt has received the waiting cancellation in place of a step's result.
@@ -261,7 +256,7 @@ impl Replay {
 
     /// Drops the cancellations that have arrived while the first one waited. They would interrupt the flow's undo.
     fn drop_repeated_cancellations(&mut self) {
-        let repeated: Vec<u32> = self.results.events().filter(|it| it.is_cancel()).map(|it| it.index).collect();
+        let repeated: Vec<u32> = self.results.cancel_indices().collect();
         for index in repeated {
             if self.record_decision(&format!("$abide.repeated cancellation {index}"))
                 && let Some(place) = self.results.find(|event| event.index == index)
@@ -288,7 +283,7 @@ impl Replay {
     /// `None` while it waits for steps, because a suspension would lose their deadline.
     #[cold]
     pub(super) fn awaiting_in_cancellation(&self, mut awaiting: Awaiting) -> Option<Awaiting> {
-        let has_arrived = |completion| self.results.find(|event| event.on == NotificationId::Completion(completion));
+        let has_arrived = |completion| self.results.find_on(&NotificationId::Completion(completion));
         awaiting.completions.retain(|completion| has_arrived(*completion).is_none());
         self.cancellations.step_deadline.is_none().then_some(awaiting)
     }

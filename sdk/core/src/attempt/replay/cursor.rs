@@ -1,5 +1,6 @@
 //! The commands of the journal that the code has not issued yet.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
@@ -24,6 +25,9 @@ pub(super) struct JournalCursor {
     /// See [`JournalCursor::hide_next`].
     hidden: Vec<RecordedCommand>,
     unloaded: UnloadedEntries,
+    /// The completion ids of the commands with their journal indices, sorted. The first search that goes past the next
+    /// command builds it, and commands that the code has issued since then stay in it.
+    completions: OnceCell<Vec<(u32, u32)>>,
     types: ValueTypes,
     /// The index of the latest entry whose command the code has issued, or whose result it has seen.
     reached: u32,
@@ -40,6 +44,7 @@ impl JournalCursor {
     }
 
     pub(super) fn push(&mut self, command: RecordedCommand) {
+        debug_assert!(self.completions.get().is_none(), "the journal is complete before the first search");
         self.remaining.push_back(command);
     }
 
@@ -140,7 +145,24 @@ impl JournalCursor {
 
     /// Returns the place of the command that uses `completion`.
     pub(super) fn find_completion(&self, completion: u32) -> Option<usize> {
-        self.remaining.iter().position(|command| self.unloaded.uses(command.index, &command.message, completion))
+        let next = self.remaining.front()?;
+        if self.unloaded.completion_ids(next.index, &next.message).contains(&completion) {
+            return Some(0);
+        }
+        let completions = self.completions.get_or_init(|| self.index_completions());
+        let first = completions.partition_point(|(id, _)| *id < completion);
+        // A wait that frees its key several times has one command for each time.
+        let mut uses = completions[first..].iter().take_while(|(id, _)| *id == completion);
+        uses.find_map(|(_, index)| self.remaining.binary_search_by_key(index, |command| command.index).ok())
+    }
+
+    fn index_completions(&self) -> Vec<(u32, u32)> {
+        let mut completions = Vec::new();
+        for RecordedCommand { index, message } in self.hidden.iter().chain(&self.remaining) {
+            completions.extend(self.unloaded.completion_ids(*index, message).into_iter().map(|id| (id, *index)));
+        }
+        completions.sort_unstable();
+        completions
     }
 
     /// Describes how `issued` differs from the command at `place`. Returns `None` if they match, and past the end.

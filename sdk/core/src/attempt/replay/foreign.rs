@@ -9,7 +9,7 @@ use std::task::{Context, Wake, Waker};
 
 use super::Replay;
 use super::mistakes::FlowMistake;
-use crate::attempt::{Attempt, Progress};
+use crate::attempt::{Attempt, Execution as _, Progress};
 
 struct CountedWaker(Waker);
 
@@ -30,13 +30,15 @@ impl Replay {
 }
 
 impl Attempt {
-    pub(in crate::attempt) fn poll_for_foreign_futures(&mut self, task: &Waker) -> Progress {
+    pub(in crate::attempt) fn poll_for_foreign_futures(&mut self, task: &Waker) -> Progress<()> {
         let counted = Arc::new(CountedWaker(task.clone()));
-        let progress = self.poll(&mut Context::from_waker(&Waker::from(Arc::clone(&counted))));
+        self.replay.borrow_mut().mistakes.is_counting_wakers = true;
+        let progress = self.advance(&mut Context::from_waker(&Waker::from(Arc::clone(&counted))));
         let mut replay = self.replay.borrow_mut();
         replay.polled_by(task);
+        replay.mistakes.is_counting_wakers = false;
         replay.mistakes.may_poll_foreign_future = false;
-        if matches!(&progress, Progress::Pending { messages, waiting: Some(_) } if messages.is_empty()) {
+        if matches!(&progress, Progress::Pending { messages, waiting: Some(()) } if messages.is_empty()) {
             // A combinator such as `FuturesUnordered` holds a clone for its operations, and drops it when one wakes.
             // An operation holds one if a combinator wraps the waker, or if `Waker::will_wake` misses a match.
             let has_other_wakers = replay.ops.wake_all();

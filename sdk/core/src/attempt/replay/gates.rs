@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::ops::Bound;
 use std::rc::Rc;
 
 use abide_model::collection::CollectionId;
@@ -151,7 +152,8 @@ impl Replay {
 
     /// Returns the rest of the name of a recorded gate that starts with `prefix`.
     pub(super) fn recorded_gate(&self, prefix: &str) -> Option<&str> {
-        self.gates.recorded.keys().find_map(|name| name.strip_prefix(prefix))
+        let (name, _) = self.gates.recorded.range::<str, _>((Bound::Included(prefix), Bound::Unbounded)).next()?;
+        name.strip_prefix(prefix)
     }
 
     /// Journals a decision that a replay cannot derive.

@@ -45,6 +45,14 @@ impl Replay {
         self.cancellations.lost.as_ref().is_some_and(|lost| lost.doubtful.contains_key(&op))
     }
 
+    /// Records that the code no longer waits for `op`, which may be any operation.
+    #[inline]
+    pub(super) fn forget_lost_step(&mut self, op: OpId) {
+        if let Some(lost) = &mut self.cancellations.lost {
+            lost.forget(op);
+        }
+    }
+
     /// Judges the steps of the last poll. Call it whenever the code is blocked.
     #[inline]
     pub(super) fn review_lost_steps(&mut self) {
@@ -64,12 +72,13 @@ impl Replay {
             lost.eager_room = 0;
         }
 
-        lost.doubtful.retain(|op, _| self.ops.is_blocked_on(*op));
         for (op, name) in std::mem::take(&mut lost.new) {
             let is_eager = !is_on_lost_path && lost.eager_room > 0;
             lost.eager_room -= usize::from(is_eager);
             if (is_on_lost_path || is_eager) && !self.has_known_result(op) {
-                lost.doubtful.insert(op, name);
+                if self.ops.is_blocked_on(op) {
+                    lost.doubtful.insert(op, name);
+                }
                 // A cancellation may have barred the step in its first poll.
                 self.steps.request_start();
             }

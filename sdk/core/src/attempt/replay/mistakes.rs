@@ -74,6 +74,8 @@ pub(super) struct FlowMistakes {
     pub(super) is_at_rest: bool,
     /// The finding of the latest search before a suspension.
     pub(super) may_poll_foreign_future: bool,
+    /// Whether the current poll is such a search. A combinator's own wakers would hide the clones that it counts.
+    pub(super) is_counting_wakers: bool,
 }
 
 impl Replay {
@@ -141,7 +143,6 @@ impl Replay {
     /// Records that the code is blocked. Reports it if no operation is the cause.
     pub(in crate::attempt) fn come_to_rest(&mut self, may_suspend: bool) {
         self.mistakes.is_at_rest = true;
-        // The last condition scans the operations, and the others spare a correct flow that scan.
         if !may_suspend && !self.outgoing.has_flush_in_flight() && !self.runs_step() && !self.ops.is_blocked() {
             self.report(FlowMistake::ForeignWait);
         }

@@ -1,4 +1,7 @@
 //! The operations that the code has begun, until it takes their results.
+//!
+//! A join may have thousands of pending operations, and a loop thousands of finished ones. The questions of every poll
+//! are therefore answered from counters, and no scan visits an operation whose result the code has taken.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::task::Waker;
@@ -7,6 +10,7 @@ use abide_model::id::AwakeableId;
 use abide_model::protocol::{Failure, NotificationId, NotificationResult, SIGNAL_CANCEL};
 use abide_model::table::Awaiting;
 
+use super::ascending::AscendingMap;
 use super::postponed::Timer;
 
 /// Number of an operation, in the order in which the code began them.
@@ -28,6 +32,10 @@ struct Op {
     is_shielded: bool,
     /// Whether it is a step that a cancellation does not wait for.
     stops_at_once: bool,
+    /// Whether it is a step whose result this attempt has produced.
+    has_local_result: bool,
+    /// Whether [`Operations::unstarted`] names it.
+    awaits_start: bool,
     waker: Option<Waker>,
     /// Present for sleeps and timeouts.
     timer: Option<Timer>,
@@ -52,20 +60,71 @@ pub(super) enum OpKind {
 }
 
 pub(super) struct Operations {
-    ops: BTreeMap<OpId, Op>,
-    /// Pending operations, by the notification that completes them.
-    waiting_for: BTreeMap<NotificationId, VecDeque<OpId>>,
-    /// Operations without a result that are not steps.
-    outstanding: usize,
+    ops: AscendingMap<OpId, Op>,
+    /// The operations of [`OpKind::InvocationId`] that have their result.
+    known_ids: BTreeMap<OpId, Op>,
+    pending: PendingOps,
+    /// The number of operations that [block](Op::is_blocking) the code.
+    blocking: usize,
+    /// The steps that could not start in their latest poll, and whose combinator polls them only after a wake.
+    unstarted: Vec<OpId>,
     /// Pending calls. Maps the result's completion id to the operation that yields the callee's id.
     children: BTreeMap<u32, OpId>,
     next_op: OpId,
     next_completion: u32,
     next_signal: u32,
     reveals: u64,
+    waker_losses: u64,
     /// The waker of the whole attempt.
     top: Option<Waker>,
     pub(super) shields: Shields,
+}
+
+/// The operations without a result, by the notification that completes them.
+#[derive(Default)]
+struct PendingOps {
+    completions: AscendingMap<u32, OpId>,
+    /// Several operations may wait for the signals of one name. The oldest gets the next one.
+    signals: BTreeMap<NotificationId, VecDeque<OpId>>,
+    /// The number of steps.
+    steps: usize,
+    /// The number of all others.
+    others: usize,
+}
+
+impl PendingOps {
+    fn count_mut(&mut self, kind: OpKind) -> &mut usize {
+        if kind == OpKind::Step { &mut self.steps } else { &mut self.others }
+    }
+
+    fn insert(&mut self, id: OpId, on: &NotificationId, kind: OpKind) {
+        *self.count_mut(kind) += 1;
+        match on {
+            NotificationId::Completion(completion) => self.completions.insert(*completion, id),
+            signal => self.signals.entry(signal.clone()).or_default().push_back(id),
+        }
+    }
+
+    fn remove(&mut self, id: OpId, op: &Op) {
+        *self.count_mut(op.kind) -= 1;
+        if let NotificationId::Completion(completion) = op.on {
+            self.completions.remove(completion);
+        } else if let Some(waiting) = self.signals.get_mut(&op.on)
+            && let Ok(place) = waiting.binary_search(&id)
+        {
+            waiting.remove(place);
+            if waiting.is_empty() {
+                self.signals.remove(&op.on);
+            }
+        }
+    }
+
+    fn first_on(&self, on: &NotificationId) -> Option<OpId> {
+        match on {
+            NotificationId::Completion(completion) => self.completions.get(*completion).copied(),
+            signal => self.signals.get(signal)?.front().copied(),
+        }
+    }
 }
 
 /// The futures of [`crate::Flow::shield`].
@@ -90,14 +149,17 @@ pub(super) struct Callee {
 impl Operations {
     pub(super) fn new() -> Self {
         Self {
-            ops: BTreeMap::new(),
-            waiting_for: BTreeMap::new(),
-            outstanding: 0,
+            ops: AscendingMap::default(),
+            known_ids: BTreeMap::new(),
+            pending: PendingOps::default(),
+            blocking: 0,
+            unstarted: Vec::new(),
             children: BTreeMap::new(),
             next_op: 0,
             next_completion: 1,
             next_signal: AwakeableId::FIRST_SIGNAL,
             reveals: 0,
+            waker_losses: 0,
             top: None,
             shields: Shields::default(),
         }
@@ -133,8 +195,7 @@ impl Operations {
     pub(super) fn begin(&mut self, on: NotificationId, kind: OpKind, staged_count: u64) -> OpId {
         let op = self.next_op;
         self.next_op += 1;
-        self.outstanding += usize::from(kind != OpKind::Step);
-        self.waiting_for.entry(on.clone()).or_default().push_back(op);
+        self.pending.insert(op, &on, kind);
         let staged_at = if matches!(on, NotificationId::Completion(_)) { staged_count } else { 0 };
         let is_shielded = self.shields.depth > 0;
         let begun = Op {
@@ -145,6 +206,8 @@ impl Operations {
             awaited: false,
             is_shielded,
             stops_at_once: false,
+            has_local_result: false,
+            awaits_start: false,
             waker: None,
             timer: None,
         };
@@ -154,23 +217,37 @@ impl Operations {
 
     /// Moves an operation whose command the code has issued later than it began.
     pub(super) fn set_staged_at(&mut self, id: OpId, staged_count: u64) {
-        if let Some(op) = self.ops.get_mut(&id) {
+        if let Some(op) = self.ops.get_mut(id) {
             op.staged_at = staged_count;
         }
     }
 
     pub(super) fn set_stops_at_once(&mut self, id: OpId) {
-        if let Some(op) = self.ops.get_mut(&id) {
+        if let Some(op) = self.ops.get_mut(id) {
             op.stops_at_once = true;
         }
     }
 
     pub(super) fn stops_at_once(&self, id: OpId) -> bool {
-        self.ops.get(&id).is_some_and(|op| op.stops_at_once)
+        self.ops.get(id).is_some_and(|op| op.stops_at_once)
+    }
+
+    pub(super) fn set_local_result(&mut self, id: OpId) {
+        if let Some(op) = self.ops.get_mut(id) {
+            op.has_local_result = true;
+        }
+    }
+
+    pub(super) fn has_local_result(&self, id: OpId) -> bool {
+        self.ops.get(id).is_some_and(|op| op.has_local_result)
+    }
+
+    fn get(&self, id: OpId) -> Option<&Op> {
+        self.ops.get(id).or_else(|| self.known_ids.get(&id))
     }
 
     pub(super) fn is_shielded(&self, id: OpId) -> bool {
-        self.ops.get(&id).is_some_and(|op| op.is_shielded)
+        self.get(id).is_some_and(|op| op.is_shielded)
     }
 
     pub(super) fn awaits_shielded(&self) -> bool {
@@ -191,20 +268,20 @@ impl Operations {
     }
 
     pub(super) fn set_timer(&mut self, id: OpId, timer: Timer) {
-        if let Some(op) = self.ops.get_mut(&id) {
+        if let Some(op) = self.ops.get_mut(id) {
             op.timer = Some(timer);
         }
     }
 
     /// Returns the timer of `id`, unless it has fired.
     pub(super) fn pending_timer(&mut self, id: OpId) -> Option<&mut Timer> {
-        self.ops.get_mut(&id).filter(|op| op.result.is_none())?.timer.as_mut()
+        self.ops.get_mut(id).filter(|op| op.result.is_none())?.timer.as_mut()
     }
 
     /// Iterates over the pending sleeps that take part in a race, apart from those of timeouts.
     pub(super) fn raced_sleeps(&self) -> impl Iterator<Item = OpId> {
         let is_raced = |op: &Op| op.kind != OpKind::Timeout && op.timer.is_some_and(|timer| timer.is_raced);
-        self.ops.iter().filter(move |(_, op)| op.result.is_none() && is_raced(op)).map(|(id, _)| *id)
+        self.ops.iter().filter(move |(_, op)| op.result.is_none() && is_raced(op)).map(|(id, _)| id)
     }
 
     pub(super) fn next_op(&self) -> OpId {
@@ -217,15 +294,15 @@ impl Operations {
 
     /// Takes an operation's result and its position in the order of reveals, or registers `waker`.
     pub(super) fn poll(&mut self, id: OpId, waker: &Waker) -> Option<(u64, OpResult)> {
-        let op = self.ops.get_mut(&id)?;
-        if op.result.is_some() && op.kind == OpKind::InvocationId {
-            return op.result.clone();
-        }
+        let Some(op) = self.ops.get_mut(id) else { return self.known_ids.get(&id)?.result.clone() };
         if op.result.is_some() {
-            return self.ops.remove(&id).and_then(|op| op.result);
+            return self.ops.remove(id)?.result;
         }
+        self.blocking += usize::from(!op.awaited);
         op.awaited = true;
         op.is_shielded = self.shields.depth > 0;
+        // Two branches may await the same id, and the operation keeps only one waker.
+        self.waker_losses += u64::from(op.waker.as_ref().is_some_and(|earlier| earlier.data() != waker.data()));
         // The attempt polls its whole future after each reveal; only inner executors need to be woken.
         op.waker = self.top.as_ref().is_none_or(|top| !top.will_wake(waker)).then(|| waker.clone());
         None
@@ -233,31 +310,21 @@ impl Operations {
 
     /// Forgets an operation whose future was dropped.
     pub(super) fn abandon(&mut self, id: OpId) {
-        let Some(op) = self.ops.get_mut(&id) else { return };
+        let Some(op) = self.ops.get_mut(id) else { return };
+        self.blocking -= usize::from(op.is_blocking());
         // A cancellation still needs the callee's id.
         if op.kind == OpKind::InvocationId {
             op.awaited = false;
             return;
         }
-        if let Some(op) = self.ops.remove(&id)
-            && op.result.is_none()
-        {
-            self.forget(id, &op);
+        if op.result.is_none() {
+            self.pending.remove(id, op);
             // A timeout inside a shield has dropped the call, and a cancellation must still spare its callee.
             if let (true, NotificationId::Completion(completion)) = (op.is_shielded, &op.on) {
                 self.children.remove(completion);
             }
         }
-    }
-
-    fn forget(&mut self, id: OpId, op: &Op) {
-        self.outstanding -= usize::from(op.kind != OpKind::Step);
-        if let Some(waiting) = self.waiting_for.get_mut(&op.on) {
-            waiting.retain(|other| *other != id);
-            if waiting.is_empty() {
-                self.waiting_for.remove(&op.on);
-            }
-        }
+        self.ops.remove(id);
     }
 
     /// Advances the position that the next results get in the order of reveals.
@@ -267,8 +334,11 @@ impl Operations {
 
     /// Gives an operation its result. Returns `false` if the code has abandoned it.
     pub(super) fn resolve(&mut self, id: OpId, result: OpResult) -> bool {
-        let Some(mut op) = self.ops.remove(&id) else { return false };
-        self.forget(id, &op);
+        let Some(op) = self.ops.get_mut(id) else { return false };
+        self.blocking -= usize::from(op.is_blocking());
+        if op.result.is_none() {
+            self.pending.remove(id, op);
+        }
         if let NotificationId::Completion(completion) = &op.on {
             self.children.remove(completion);
         }
@@ -278,17 +348,22 @@ impl Operations {
         if let Some(waker) = op.waker.take() {
             waker.wake();
         }
-        self.ops.insert(id, op);
+
+        if op.kind == OpKind::InvocationId
+            && let Some(op) = self.ops.remove(id)
+        {
+            self.known_ids.insert(id, op);
+        }
         true
     }
 
     /// Returns the pending operation that the notification `on` completes.
     pub(super) fn pending_on(&self, on: &NotificationId) -> Option<OpId> {
-        self.waiting_for.get(on).and_then(|waiting| waiting.front().copied())
+        self.pending.first_on(on)
     }
 
     fn op_on(&self, on: &NotificationId) -> Option<&Op> {
-        self.ops.get(&self.pending_on(on)?)
+        self.ops.get(self.pending_on(on)?)
     }
 
     pub(super) fn is_open_step(&self, completion: u32) -> bool {
@@ -296,11 +371,11 @@ impl Operations {
     }
 
     pub(super) fn is_long_wait(&self, id: OpId) -> bool {
-        self.ops.get(&id).is_some_and(|op| op.kind == OpKind::LongWait)
+        self.ops.get(id).is_some_and(|op| op.kind == OpKind::LongWait)
     }
 
     pub(super) fn notification_of(&self, id: OpId) -> Option<&NotificationId> {
-        self.ops.get(&id).map(|op| &op.on)
+        self.get(id).map(|op| &op.on)
     }
 
     /// Returns the staging position of the pending operation that `on` completes.
@@ -315,7 +390,7 @@ impl Operations {
 
     /// Returns whether an operation other than a step has no result yet.
     pub(super) fn has_outstanding(&self) -> bool {
-        self.outstanding > 0
+        self.pending.others > 0
     }
 
     /// Returns whether the code holds an operation whose result it has not taken.
@@ -331,28 +406,27 @@ impl Operations {
 
     /// Returns whether the code waits for any result.
     pub(super) fn is_blocked(&self) -> bool {
-        self.ops.values().any(Op::is_blocking)
+        self.blocking > 0
     }
 
     pub(super) fn is_blocked_on(&self, id: OpId) -> bool {
-        self.ops.get(&id).is_some_and(Op::is_blocking)
+        self.ops.get(id).is_some_and(Op::is_blocking)
     }
 
     /// Returns the completion id of `id`, if it is a timeout that the code waits for.
     pub(super) fn awaited_timeout(&self, id: OpId) -> Option<u32> {
-        let op = self.ops.get(&id).filter(|op| op.kind == OpKind::Timeout && op.is_blocking())?;
+        let op = self.ops.get(id).filter(|op| op.kind == OpKind::Timeout && op.is_blocking())?;
         if let NotificationId::Completion(completion) = op.on { Some(completion) } else { None }
     }
 
     /// Iterates over the operations that a cancellation would interrupt, if no shield covered them.
     pub(super) fn interruptible(&self) -> impl DoubleEndedIterator<Item = OpId> {
-        self.ops.iter().filter(|(_, op)| op.is_blocking() && op.kind != OpKind::Timeout).map(|(id, _)| *id)
+        self.ops.iter().filter(|(_, op)| op.is_blocking() && op.kind != OpKind::Timeout).map(|(id, _)| id)
     }
 
     /// Returns whether the code waits for a result, and every step that it has created has one.
     pub(super) fn waits_without_steps(&self) -> bool {
-        let pending = || self.waiting_for.values().flatten().filter_map(|id| self.ops.get(id));
-        pending().all(|op| op.kind != OpKind::Step) && pending().any(Op::is_blocking)
+        !self.has_open_steps() && self.is_blocked()
     }
 
     /// Returns whether the code awaits more than steps and their timeouts.
@@ -361,7 +435,7 @@ impl Operations {
     }
 
     fn callee_ids(&self) -> impl Iterator<Item = &Op> {
-        self.children.values().filter_map(|id| self.ops.get(id))
+        self.children.values().filter_map(|id| self.get(*id))
     }
 
     /// Returns the notification that carries the id of a pending call, if one is not revealed yet.
@@ -374,7 +448,7 @@ impl Operations {
         let mut callees = Vec::new();
         for (&completion, id_op) in &self.children {
             let call = self.op_on(&NotificationId::Completion(completion));
-            let result = self.ops.get(id_op).and_then(|op| op.result.as_ref());
+            let result = self.get(*id_op).and_then(|op| op.result.as_ref());
             if let Some((_, Ok(NotificationResult::InvocationId(id)))) = result
                 && !call.is_some_and(|call| call.is_shielded)
             {
@@ -391,15 +465,46 @@ impl Operations {
         }
     }
 
+    /// Records that step `id` could not start in its poll.
+    pub(super) fn note_unstarted(&mut self, id: OpId) {
+        if let Some(op) = self.ops.get_mut(id).filter(|op| op.waker.is_some() && !op.awaits_start) {
+            op.awaits_start = true;
+            self.unstarted.push(id);
+        }
+    }
+
+    /// Like [`Operations::wake_steps`], without the steps that have started.
+    pub(super) fn wake_unstarted_steps(&mut self) {
+        // `FuturesUnordered` polls its children in the order of their wakes, and older steps start first.
+        self.unstarted.sort_unstable();
+        for id in self.unstarted.drain(..) {
+            let Some(op) = self.ops.get_mut(id) else { continue };
+            op.awaits_start = false;
+            if let Some(waker) = &op.waker {
+                waker.wake_by_ref();
+            }
+        }
+    }
+
     /// Wakes and drops the wakers of all operations, and returns whether there were any. The next poll registers them
     /// again.
     pub(super) fn wake_all(&mut self) -> bool {
+        self.waker_losses += 1;
         let mut has_any = false;
         for waker in self.ops.values_mut().filter_map(|op| op.waker.take()) {
             waker.wake();
             has_any = true;
         }
         has_any
+    }
+
+    /// Returns a number that grows whenever a pending operation may have lost the waker of a branch that awaits it.
+    pub(super) fn waker_losses(&self) -> u64 {
+        self.waker_losses
+    }
+
+    pub(super) fn has_open_steps(&self) -> bool {
+        self.pending.steps > 0
     }
 
     pub(super) fn has_pending_timeout(&self) -> bool {
@@ -419,5 +524,57 @@ impl Operations {
             }
         }
         any.then_some(awaiting)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::Wake;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct WakeCount(AtomicUsize);
+
+    impl Wake for WakeCount {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn begin(ops: &mut Operations, kind: OpKind) -> OpId {
+        let completion = ops.allocate_completion();
+        ops.begin(NotificationId::Completion(completion), kind, 0)
+    }
+
+    #[test]
+    fn finished_calls_leave_nothing_to_scan_and_keep_their_ids() {
+        let mut ops = Operations::new();
+        let callee = || Ok(NotificationResult::InvocationId("callee".to_owned()));
+        for _ in 0..100 {
+            let id_op = begin(&mut ops, OpKind::InvocationId);
+            let call = begin(&mut ops, OpKind::Other);
+            assert!(ops.poll(call, Waker::noop()).is_none() && ops.waits_without_steps());
+            assert!(ops.resolve(id_op, callee()) && ops.resolve(call, callee()));
+            assert!(ops.poll(call, Waker::noop()).is_some() && !ops.is_blocked());
+        }
+        assert!(ops.ops.is_empty() && !ops.has_outstanding());
+        assert_eq!(ops.poll(0, Waker::noop()), Some((0, callee())));
+    }
+
+    #[test]
+    fn start_of_a_step_wakes_no_running_one() {
+        let mut ops = Operations::new();
+        let wakes = Arc::<WakeCount>::default();
+        let waker = Waker::from(Arc::clone(&wakes));
+        for _ in 0..100 {
+            let step = begin(&mut ops, OpKind::Step);
+            ops.poll(step, &waker);
+            ops.note_unstarted(step);
+            ops.wake_unstarted_steps();
+        }
+        assert_eq!(wakes.0.load(Ordering::Relaxed), 100);
     }
 }

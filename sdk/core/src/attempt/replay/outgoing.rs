@@ -29,11 +29,16 @@ use super::causes::FailureCauses;
 use super::eager::EagerWindow;
 use crate::descriptor::ServiceDescriptor;
 
+/// Most commands for which the buffer stays allocated between polls. A waiting flow does not keep that of a wide join.
+const KEPT_STAGED_MAX: usize = 16;
+
 #[derive(Default)]
 pub(super) struct Outgoing {
     /// Commands that the code has issued, and that are neither compared nor emitted yet.
     staged: Vec<RawMessage>,
     staged_count: u64,
+    /// The number of leading commands in `staged` that a started step has not waited for.
+    passed: usize,
     /// Messages for the next flush.
     emitted: Vec<RawMessage>,
     /// Late reads and open gates. They are needed only once the journal grows.
@@ -62,6 +67,7 @@ impl Outgoing {
 
     /// Stages changes of the state before everything else. They do not count as operations.
     pub(super) fn stage_first(&mut self, messages: Vec<RawMessage>) {
+        self.passed = 0;
         self.staged.splice(0..0, messages);
     }
 
@@ -75,7 +81,27 @@ impl Outgoing {
     }
 
     pub(super) fn take_staged(&mut self) -> Vec<RawMessage> {
+        self.passed = 0;
         std::mem::take(&mut self.staged)
+    }
+
+    /// Records that a step starts without waiting for the staged commands.
+    pub(super) fn pass_staged(&mut self) {
+        self.passed = self.staged.len();
+    }
+
+    /// Drops the staged commands that no step has passed. Returns whether any are left.
+    pub(super) fn keep_passed(&mut self) -> bool {
+        self.staged.truncate(self.passed);
+        !self.staged.is_empty()
+    }
+
+    /// Stages the next commands in `buffer`, which came from [`Outgoing::take_staged`] and is empty again.
+    pub(super) fn return_buffer(&mut self, buffer: Vec<RawMessage>) {
+        debug_assert!(buffer.is_empty());
+        if self.staged.is_empty() && buffer.capacity() <= KEPT_STAGED_MAX {
+            self.staged = buffer;
+        }
     }
 
     /// Drops the staged commands, apart from the values of `cx.now`, which a replay needs to compute the same result.
@@ -224,6 +250,11 @@ impl Outgoing {
 
     /// Returns whether every issued command is durable.
     pub(super) fn is_durable(&self) -> bool {
-        self.staged.is_empty() && self.emitted.is_empty() && !self.has_withdrawal && !self.has_flush_in_flight()
+        self.is_durable_except(0)
+    }
+
+    /// Returns whether exactly `staged` commands are staged, and all others are durable.
+    pub(super) fn is_durable_except(&self, staged: usize) -> bool {
+        self.staged.len() == staged && self.emitted.is_empty() && !self.has_withdrawal && !self.has_flush_in_flight()
     }
 }

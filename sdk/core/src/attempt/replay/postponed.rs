@@ -102,6 +102,12 @@ impl Postponements {
         self.drain_mode.is_some() || self.monitor.as_ref().is_some_and(|monitor| monitor.is_stopping())
     }
 
+    /// Returns whether a race is polling the current code.
+    #[inline]
+    pub(super) fn is_in_race(&self) -> bool {
+        self.contests.iter().any(|contest| matches!(contest, Contest::Race))
+    }
+
     /// Returns the time at which a postponed step starts after all.
     ///
     /// A running step may depend on it, as on the renewal of a lock. Each period is twice as long as the previous one,
@@ -152,8 +158,9 @@ impl Replay {
     /// Records a poll of the pending operation `op`.
     #[inline]
     pub(super) fn note_rival(&mut self, op: OpId) {
-        let is_in_race = self.postponed.contests.iter().any(|contest| matches!(contest, Contest::Race));
-        if is_in_race && let Some(timer) = self.ops.pending_timer(op) {
+        if self.postponed.is_in_race()
+            && let Some(timer) = self.ops.pending_timer(op)
+        {
             let is_new = !std::mem::replace(&mut timer.is_raced, true);
             self.postponed.has_new_rival |= is_new && self.postponed.has_any;
         }

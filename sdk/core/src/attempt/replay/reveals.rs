@@ -3,7 +3,7 @@
 use abide_model::protocol::{Code, NotificationId, RawMessage};
 use abide_model::table::{Awaiting, JournalRow};
 
-use super::{Replay, ResultEvent};
+use super::{Place, Replay, ResultEvent};
 use crate::attempt::compare::mismatch;
 use crate::observer::AwaitPoint;
 
@@ -33,6 +33,7 @@ impl Replay {
         self.steps.end_starting();
         self.review_lost_steps();
         self.review_withheld_calls();
+        self.results.pass_unrequested(&self.ops);
         match self.results.next(&self.ops) {
             Some(place) if self.results.is_cancel(place) => self.advance_cancellation(place),
             Some(place) => {
@@ -52,7 +53,7 @@ impl Replay {
         !may_be_overtaken && !needs_commit && self.reveal_local(0)
     }
 
-    pub(super) fn reveal_event(&mut self, place: usize) {
+    pub(super) fn reveal_event(&mut self, place: Place) {
         let Some(event) = self.take_event(place) else { return };
         self.journal.reach(event.index);
         self.handled.reveal(event.index);
@@ -75,8 +76,7 @@ impl Replay {
     /// Reports the current await to the test world. Returns whether the flow has to stand still until it is cancelled.
     pub(in crate::attempt) fn hold_for_cancellation(&mut self) -> bool {
         let Some(observer) = self.observation.observer() else { return false };
-        if self.observation.is_cancelled() || self.is_replaying() || self.results.find(ResultEvent::is_cancel).is_some()
-        {
+        if self.observation.is_cancelled() || self.is_replaying() || self.results.has_cancel() {
             return false;
         }
         let Some(operation) = self.ops.interruptible().next_back() else { return false };
@@ -90,7 +90,7 @@ impl Replay {
             return false;
         }
         let call = observer.cancels_after_call().map(NotificationId::Completion);
-        let pending_call = call.filter(|call| self.results.find(|event| event.on == *call).is_none());
+        let pending_call = call.filter(|call| self.results.find_on(call).is_none());
         self.observation.hold(pending_call);
         true
     }
@@ -104,17 +104,36 @@ impl Replay {
         if self.observation.awaits_only_call() { self.flush() } else { Vec::new() }
     }
 
+    /// See [`crate::attempt::Execution::awaits_commit`].
+    pub(in crate::attempt) fn awaits_commit(&self) -> bool {
+        // A withdrawal may wait for the poll after a flush, and a hold has cut its poll short.
+        let has_more_to_do = self.permits.live.has_withdrawals() || self.is_held();
+        self.outgoing.has_flush_in_flight() && !self.runs_step() && !has_more_to_do
+    }
+
+    /// Returns whether [`Replay::waiting`] has a value. It lists the awaited results only if some may not count.
+    pub(in crate::attempt) fn only_waits(&self) -> bool {
+        if self.results.has_cancel() || self.permits.polls.has_steps() {
+            return self.waiting().is_some();
+        }
+        !self.has_local_work() && self.ops.is_blocked()
+    }
+
+    /// Returns whether a commit or a step may wake the code.
+    fn has_local_work(&self) -> bool {
+        // A suspension drops the running steps, and they would run again.
+        let has_active_step = self.runs_step() && !self.permits.polls.is_stalled_with_permit();
+        // No result would wake a suspended flow for its postponed step.
+        self.outgoing.has_flush_in_flight() || has_active_step || self.postponed.has_any
+    }
+
     /// Returns the results that the code awaits, if nothing else can wake it.
     pub(in crate::attempt) fn waiting(&self) -> Option<Awaiting> {
-        let polls = &self.permits.polls;
-        // A suspension drops the running steps, and they would run again.
-        let has_active_step = self.runs_step() && !polls.is_stalled_with_permit();
-        // No result would wake a suspended flow for its postponed step.
-        if self.outgoing.has_flush_in_flight() || has_active_step || self.postponed.has_any {
+        if self.has_local_work() {
             return None;
         }
         let awaiting = self.ops.awaiting()?;
         let awaiting = if self.results.has_cancel() { self.awaiting_in_cancellation(awaiting)? } else { awaiting };
-        polls.without_unpolled(awaiting)
+        self.permits.polls.without_unpolled(awaiting)
     }
 }

@@ -59,15 +59,16 @@ impl Replay {
     /// Returns the generator of the current step, or else that of the flow.
     pub(crate) fn random(&mut self) -> &mut Random {
         self.facts.has_drawn = true;
+        let seed = self.facts.random_seed;
+        let of_flow = || Box::new(Random::new(seed));
         if !self.facts.has_step_random {
             // An earlier attempt may have sent a number as an idempotency key, so the retry needs the same one.
             if let Some(step) = &self.current_step {
                 self.report(FlowMistake::SharedRandom { step: Rc::clone(&step.name) });
             }
-            return &mut self.facts.random;
+            return self.facts.random.get_or_insert_with(of_flow);
         }
-        let Some(step) = &mut self.current_step else { return &mut self.facts.random };
-        let seed = self.facts.random_seed;
+        let Some(step) = &mut self.current_step else { return self.facts.random.get_or_insert_with(of_flow) };
         step.random.get_or_insert_with(|| Box::new(Random::of_step(seed, &step.name, step.occurrence)))
     }
 }

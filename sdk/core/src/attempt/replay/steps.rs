@@ -1,6 +1,5 @@
 //! Steps: when their code may run, and how their results enter the journal.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use abide_model::handover::OpenSteps;
@@ -10,8 +9,10 @@ use abide_model::protocol::{
 };
 use bytes::Bytes;
 
+use super::ascending::AscendingMap;
+use super::joined::EndedSteps;
 use super::results::LocalStep;
-use super::{OpId, OpKind, Replay, ResultEvent, StartCondition};
+use super::{OpId, OpKind, Place, Replay, ResultEvent, StartCondition};
 use crate::attempt::monitor::MonitoredStep;
 use crate::descriptor::ServiceDescriptor;
 
@@ -24,8 +25,9 @@ pub(super) struct StepStarts {
     has_eager: bool,
     /// Whether steps may start in this poll.
     starting: bool,
+    pub(super) ended: EndedSteps,
     /// By completion id.
-    running: BTreeMap<u32, RunningStep>,
+    running: AscendingMap<u32, RunningStep>,
 }
 
 struct RunningStep {
@@ -42,6 +44,7 @@ impl StepStarts {
 
     pub(super) fn end_starting(&mut self) {
         self.starting = false;
+        self.ended = EndedSteps::default();
     }
 
     /// Requests a poll in which steps may start.
@@ -58,19 +61,19 @@ impl StepStarts {
     }
 
     pub(super) fn running_ids(&self) -> impl Iterator<Item = u32> {
-        self.running.keys().copied()
+        self.running.iter().map(|(completion, _)| completion)
     }
 
     pub(super) fn running_name(&self, completion: u32) -> Option<&Rc<str>> {
-        self.running.get(&completion).map(|step| &step.name)
+        self.running.get(completion).map(|step| &step.name)
     }
 
     pub(super) fn is_repeated(&self, completion: u32) -> bool {
-        self.running.get(&completion).is_some_and(|step| step.is_repeated)
+        self.running.get(completion).is_some_and(|step| step.is_repeated)
     }
 
     pub(super) fn remove_running(&mut self, completion: u32) {
-        self.running.remove(&completion);
+        self.running.remove(completion);
     }
 }
 
@@ -85,6 +88,7 @@ impl Replay {
         let completion = self.allocate_completion();
         self.claim_step(completion, name);
         let op = self.begin(NotificationId::Completion(completion), OpKind::Step);
+        self.results.seek(&NotificationId::Completion(completion), &self.ops);
         if stops_at_once {
             self.ops.set_stops_at_once(op);
         } else if let Some(lost) = &mut self.cancellations.lost {
@@ -130,8 +134,14 @@ impl Replay {
         if may && !self.outgoing.is_durable() {
             // The earlier results precede this step's failure in the log, so its count starts over.
             self.failures.progressed();
+            self.outgoing.pass_staged();
         }
         may
+    }
+
+    /// Records that step `op` could not start in this poll, so that the next poll for starts reaches it.
+    pub(crate) fn note_unstarted(&mut self, op: OpId) {
+        self.ops.note_unstarted(op);
     }
 
     /// Makes the next step wait until all earlier commands are durable, also in a handler with `eager_steps`.
@@ -163,7 +173,8 @@ impl Replay {
     }
 
     pub(in crate::attempt) fn open_steps(&self) -> Option<OpenSteps> {
-        OpenSteps::of(self.steps.running.values().map(|step| &*step.name))
+        let names: Vec<&str> = self.steps.running.values().map(|step| &*step.name).collect();
+        OpenSteps::of(names.into_iter())
     }
 
     /// Returns whether only another notification can lead to a step. A commit can start one, or reveal its result.
@@ -181,7 +192,7 @@ impl Replay {
     /// Returns whether nothing can still change the path that leads to a step. Its side effects cannot be undone, so it
     /// starts only then.
     pub(super) fn is_quiet(&self) -> bool {
-        self.outgoing.is_durable() && self.is_caught_up()
+        self.outgoing.is_durable_except(self.steps.ended.overlapped_commands()) && self.is_caught_up()
     }
 
     /// Returns whether only a crash can still change that path, and the handler accepts this.
@@ -213,8 +224,11 @@ impl Replay {
         if self.steps.starting {
             self.steps.blocked = false;
             self.steps.has_eager = false;
-            self.postponed.has_any = false;
-            self.ops.wake_steps();
+            // A blocking step that is postponed while it waits for its thread has already started.
+            if std::mem::take(&mut self.postponed.has_any) {
+                self.ops.wake_steps();
+            }
+            self.ops.wake_unstarted_steps();
         }
         self.steps.starting
     }
@@ -232,13 +246,16 @@ impl Replay {
         let mut run = run_message(completion, name);
         self.mark_run(&mut run, completion);
         self.stage(run);
-        self.stage(proposal(completion, took_ms, result.clone()));
+        let proposal = proposal(completion, took_ms, result.clone());
+        self.steps.ended.add(proposal.payload.len(), took_ms);
+        self.stage(proposal);
         if result.is_err() {
             self.outgoing.close_window();
         }
         let on = NotificationId::Completion(completion);
         let result = result.map(|content| NotificationResult::Value(Value { content }));
         let event = ResultEvent { on, code: Code::RUN_DONE, result, index: u32::MAX, is_unloaded: false };
+        self.ops.set_local_result(op);
         self.results.push_local(LocalStep { op, staged_at: self.outgoing.staged_count(), flush: None, event });
     }
 
@@ -247,7 +264,9 @@ impl Replay {
         let completion = self.allocate_completion();
         let on = NotificationId::Completion(completion);
         self.claim_step(completion, name);
-        let known = self.results.find(|event| event.on == on && event.code == Code::RUN_DONE);
+        self.results.seek(&on, &self.ops);
+        let is_of_step = |place: &Place| self.results.get(*place).is_some_and(|event| event.code == Code::RUN_DONE);
+        let known = self.results.find_on(&on).filter(is_of_step);
         if let Some(event) = known.and_then(|place| self.take_event(place))
             && let Ok(NotificationResult::Value(value)) = event.result
         {
@@ -262,7 +281,7 @@ impl Replay {
 
     pub(super) fn has_known_result(&self, id: OpId) -> bool {
         let Some(on) = self.ops.notification_of(id) else { return false };
-        self.results.find_local(|step| step.op == id).is_some() || self.results.find(|event| event.on == *on).is_some()
+        self.ops.has_local_result(id) || self.results.find_on(on).is_some()
     }
 }
 

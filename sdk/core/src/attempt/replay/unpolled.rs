@@ -45,6 +45,10 @@ impl StepPolls {
         self.is_probed = false;
     }
 
+    pub(super) fn has_steps(&self) -> bool {
+        !self.steps.is_empty()
+    }
+
     pub(super) fn set_polled(&mut self, completion: u32) {
         self.steps.entry(completion).or_default().is_polled = true;
     }

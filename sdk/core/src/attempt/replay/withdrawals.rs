@@ -41,6 +41,10 @@ impl LiveAcquires {
         self.unflushed.clear();
     }
 
+    pub(super) fn has_withdrawals(&self) -> bool {
+        !self.withdrawn.is_empty()
+    }
+
     /// Records that the code no longer waits for `op`, which may be any operation.
     pub(super) fn completed(&mut self, op: OpId, has_permit: bool) {
         let Some(acquire) = self.pending.remove(&op) else { return };
@@ -65,7 +69,7 @@ impl Replay {
     /// Emits the withdrawals. Call it only while the attempt goes on, because a panic or a journal mismatch drops
     /// futures too.
     pub(in crate::attempt) fn send_withdrawals(&mut self) {
-        if self.permits.live.withdrawn.is_empty() || self.is_replaying() {
+        if !self.permits.live.has_withdrawals() || self.is_replaying() {
             return;
         }
         // Withdrawals lead their flush, so they would overtake a request in the same one.

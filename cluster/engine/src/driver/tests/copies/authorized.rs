@@ -57,7 +57,7 @@ impl Steps {
 
     fn retry(&mut self, invoke: &Invoke, since: u64) -> Result<Completion, Refusal> {
         let (responder, answer) = oneshot::channel();
-        self.query(Query::Again { partition: P0, invoke: invoke.clone(), since, responder });
+        self.query(Query::Again { partition: P0, invoke: Box::new(invoke.clone()), since, responder });
         self.wait(answer)
     }
 }

@@ -71,6 +71,10 @@ impl Replay {
         }
     }
 
+    pub(in crate::attempt::replay) fn has_unseen_save(&self) -> bool {
+        self.state.holder.is_some_and(|holder| holder.save.is_some())
+    }
+
     /// Call it for each poll of an operation.
     #[inline]
     pub(in crate::attempt::replay) fn check_unseen_save(&mut self, op: OpId) {
