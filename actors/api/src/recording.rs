@@ -39,6 +39,9 @@ pub struct RecordedEntry {
     pub code: u32,
     /// The message.
     pub payload: Binary,
+    /// For the input, the revision of the rules by which the flow replays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<u32>,
 }
 
 /// Bytes, in JSON as base64.

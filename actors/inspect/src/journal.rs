@@ -94,6 +94,7 @@ pub fn recording(
     let entry = |row: JournalRow| RecordedEntry {
         code: row.code,
         payload: Binary(mask_credentials(row.message()).payload.to_vec()),
+        rules: (row.code() == Code::INPUT).then_some(row.took_ms),
     };
     let recording = Recording {
         id: id.to_string(),
@@ -105,6 +106,13 @@ pub fn recording(
         journal: rows.into_iter().map(entry).collect(),
     };
     Ok(Some((recording, next)))
+}
+
+/// Returns an entry of a [`recording`] in the form that a replay takes.
+#[must_use]
+pub fn recorded_row(entry: RecordedEntry) -> JournalRow {
+    let RecordedEntry { code, payload, rules } = entry;
+    JournalRow { code, payload: payload.0.into(), appended_at: 0, took_ms: rules.unwrap_or_default() }
 }
 
 /// Masks the credential headers of a request or a call. Entries without any keep their exact bytes.

@@ -55,7 +55,7 @@ pub use filter::{Filter, FilterError};
 pub use hindrance::{keeps_failing, permit_wait};
 pub use imports::{IMPORT_CALLS_PER_KEY_MAX, import_backlog, import_page};
 pub use invocation::{active, completed, describe, outcome, target};
-pub use journal::{entry, page as journal, recording};
+pub use journal::{entry, page as journal, recorded_row, recording};
 pub use letters::{
     Letter, LetterAddress, LetterCursor, LetterPage, LetterRange, LetterSearch, PendingLetters, letter, letters,
 };

@@ -78,3 +78,6 @@ pub const PRESENCE: u8 = LEVEL_17;
 pub const REQUESTED_WAITS: u8 = LEVEL_17;
 /// The leader compresses log entries of every size. The previous release refuses to decompress more than 1 MiB.
 pub const COMPRESSED_LARGE_ENTRIES: u8 = LEVEL_17;
+/// A new native flow continues the branches that its own code has woken before it sees the next result. The previous
+/// release would replay its commands in another order.
+pub const WOKEN_BRANCHES: u8 = LEVEL_17;

@@ -56,6 +56,8 @@ use abide_model::protocol::{Failure, RawMessage};
 use abide_model::retries::StepRetries;
 use abide_model::table::{Awaiting, JournalRow};
 use bytes::Bytes;
+use futures_util::FutureExt as _;
+use tokio::task::coop;
 
 use crate::collection::source::EntrySource;
 use crate::condition::WaitCondition;
@@ -68,7 +70,7 @@ use crate::retry::RetryPolicy;
 use crate::state::capture::capture_write;
 use crate::state::readers::{READERS, needs_other_code};
 use monitor::StepMonitor;
-use replay::{AttemptFailure, Replay};
+use replay::{AttemptFailure, PollPurpose, Replay};
 
 /// Name of the metadata in which the failure of an attempt carries the failure counts of its steps.
 #[doc(hidden)]
@@ -491,12 +493,17 @@ impl Execution for Attempt {
         let Some(mut future) = self.future.take_if(|_| !self.replay.borrow().is_held()) else {
             return Progress::Pending { messages: self.replay.borrow_mut().flush_held(), waiting: None };
         };
-        self.replay.borrow_mut().polled_by(cx.waker());
+        let waker = self.replay.borrow_mut().polled_by(cx.waker());
         loop {
             let polled = {
+                let purpose = self.replay.borrow_mut().begin_poll();
                 let _replayed = self.replay.borrow_mut().mark_poll();
                 let _scope = crate::polling::enter(self.replay.clone());
-                future.as_mut().poll(cx)
+                let cx = &mut Context::from_waker(&waker);
+                match purpose {
+                    PollPurpose::Code => coop::unconstrained(future.as_mut()).poll_unpin(cx),
+                    PollPurpose::Actions => future.as_mut().poll(cx),
+                }
             };
             let mut replay = self.replay.borrow_mut();
             if polled.is_pending() {
@@ -513,7 +520,8 @@ impl Execution for Attempt {
             if polled.is_pending() {
                 // One result per poll: two at once would let a combinator choose between them, and a replay might
                 // choose differently.
-                if replay.reveal_next() {
+                if replay.has_woken_branch() || replay.reveal_next() {
+                    replay.continue_code();
                     continue;
                 }
                 replay.catch_up();
@@ -526,6 +534,7 @@ impl Execution for Attempt {
             }
             match polled {
                 Poll::Ready((instance, result)) => return finish(&mut replay, instance.as_ref(), result),
+                Poll::Pending if replay.wake_skipped_actions() => {}
                 Poll::Pending if replay.hold_for_cancellation() => {
                     self.future = Some(future);
                     return Progress::Pending { messages: Vec::new(), waiting: None };
@@ -534,7 +543,7 @@ impl Execution for Attempt {
                 // poll.
                 Poll::Pending if replay.start_steps() || replay.probe_running_steps() => {}
                 Poll::Pending if replay.probe_limited_steps() || replay.review_for_new_rival() => {}
-                Poll::Pending if replay.probe_key_wait() || replay.probe_stuck_replay() => {}
+                Poll::Pending if replay.probe_key_wait() || replay.probe_stuck_replay() => replay.continue_code(),
                 Poll::Pending => {
                     // The code is blocked until a notification, a commit or a running step wakes it.
                     let stuck = replay.stuck_in_replay().map(|failure| AttemptFailure { failure, next: None });

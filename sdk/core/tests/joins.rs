@@ -1,20 +1,28 @@
 //! Combinators with many branches, and the steps that a join starts together.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Waker};
 
-use abide::host::{Attempt, Execution as _};
+use abide::Limit;
+use abide::host::{Attempt, Execution as _, Progress};
 use abide::prelude::*;
-use abide_model::protocol::{Code, NotificationId, NotificationResult, Value};
-use futures_util::FutureExt as _;
+use abide_model::id::Millis;
+use abide_model::protocol::{Code, NotificationId, NotificationResult, RawMessage, Value};
+use abide_model::table::JournalRow;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::machine::{Ended, TestClock, World, json};
 
 const BRANCHES: u32 = 500;
+/// More than the 128 units of a Tokio task's budget.
+const ITEMS: u32 = 150;
 
 thread_local! {
     static POLLS: Cell<u32> = const { Cell::new(0) };
@@ -92,6 +100,73 @@ async fn unlock_earlier_branch(cx: &Flow) {
     _ = cx.join(waiter, holder).await;
 }
 
+/// The last branch wakes the middle one. The first one must not overtake that with a later result.
+async fn unlock_middle_branch(cx: &Flow) {
+    let lock = futures_util::lock::Mutex::new(());
+    let held = lock.try_lock();
+    let waiter = async {
+        drop(lock.lock().await);
+        cx.service::<Fan>().echo(2).await
+    };
+    let holder = async {
+        cx.service::<Fan>().echo(1).await.unwrap();
+        drop(held);
+    };
+    _ = cx.join(call_twice(cx, 0), cx.join(waiter, holder)).await;
+}
+
+async fn call_with_permit(cx: &Flow, semaphore: &Semaphore, number: u32) -> u32 {
+    let _permit = semaphore.acquire().await.unwrap();
+    call_twice(cx, number).await.unwrap()
+}
+
+/// One branch fetches pages of three items, and the other makes a call for each item.
+async fn pipeline(cx: &Flow) {
+    let (sender, mut receiver) = mpsc::channel(4);
+    let producer = async move {
+        for page in 0..ITEMS / 3 {
+            cx.service::<Fan>().echo(ITEMS + page).await.unwrap();
+            for item in 0..3 {
+                sender.send(3 * page + item).await.unwrap();
+            }
+        }
+    };
+    let consumer = async {
+        while let Some(item) = receiver.recv().await {
+            cx.service::<Fan>().echo(item).await.unwrap();
+        }
+    };
+    cx.join(consumer, producer).await;
+}
+
+/// The poll after the signal wakes the action, and reaches its step.
+async fn step_that_awaits_a_branch(cx: &Flow) {
+    let (sender, receiver) = oneshot::channel();
+    let waker = async {
+        cx.signal::<()>("go").await.unwrap();
+        sender.send(()).unwrap();
+    };
+    let step = cx.run("wait", || async { Ok(receiver.await?) });
+    cx.join(waker, FuturesUnordered::from_iter([step]).count()).await;
+}
+
+/// Wakes itself at each poll.
+async fn restless_signal(cx: &Flow) {
+    let mut signal = cx.signal::<()>("go");
+    let wait = poll_fn(|task| {
+        task.waker().wake_by_ref();
+        signal.poll_unpin(task)
+    });
+    wait.await.unwrap();
+}
+
+/// Uses up each budget of its task.
+async fn busy_action() -> Result<(), StepError> {
+    loop {
+        tokio::task::coop::consume_budget().await;
+    }
+}
+
 fn panicking_action() -> std::future::Ready<Result<(), StepError>> {
     panic!("on request")
 }
@@ -137,6 +212,36 @@ impl Fan {
 
     async fn unlock(&self, cx: &mut Flow) {
         unlock_earlier_branch(cx).await;
+    }
+
+    async fn unlock_middle(&self, cx: &mut Flow) {
+        unlock_middle_branch(cx).await;
+    }
+
+    async fn with_semaphore(&self, cx: &mut Flow, permits: usize) -> Vec<u32> {
+        let semaphore = Semaphore::new(permits);
+        cx.join_all((0..ITEMS).map(|number| call_with_permit(cx, &semaphore, number))).await
+    }
+
+    async fn with_channel(&self, cx: &mut Flow) {
+        pipeline(cx).await;
+    }
+
+    async fn step_after_signal(&self, cx: &mut Flow) {
+        step_that_awaits_a_branch(cx).await;
+    }
+
+    async fn restless(&self, cx: &mut Flow) {
+        restless_signal(cx).await;
+    }
+
+    async fn beside_busy_step(&self, cx: &mut Flow) {
+        cx.race(cx.run("busy", busy_action), cx.signal::<()>("go")).await;
+    }
+
+    async fn limited(&self, cx: &mut Flow, count: u32) {
+        let step = |_| counted(cx.run("s", || async { Ok(()) }).limit(Limit::concurrency("api", 1)));
+        cx.join_all((0..count).map(step)).await;
     }
 
     async fn signals(&self, cx: &mut Flow, has_foreign_future: bool) {
@@ -244,6 +349,120 @@ fn branch_that_a_later_one_wakes_continues_in_a_replay() {
 
     let replayed = world.run();
     assert!(matches!(replayed, Ended::Waiting(_)), "{replayed:?}");
+}
+
+fn world_of_woken_branches(handler: &str, input: impl Serialize) -> World {
+    let mut world = World::new::<Fan>(handler, json(input));
+    world.journal[0].set_woken_branches();
+    world
+}
+
+fn arguments(world: &World) -> Vec<u32> {
+    world.calls.iter().map(|call| serde_json::from_slice(&call.parameter).unwrap()).collect()
+}
+
+#[test]
+fn woken_branch_precedes_the_next_result_also_in_a_replay() {
+    let mut world = world_of_woken_branches("unlock_middle", ());
+    let mut attempt = world.start();
+    world.drive(&mut attempt, u32::MAX);
+    for call in [1, 0] {
+        answer(&mut world, &mut attempt, call);
+        // The second poll stands for the wake of the task.
+        for _ in 0..2 {
+            world.drive(&mut attempt, u32::MAX);
+        }
+    }
+    assert_eq!(arguments(&world), [0, 1, 2, 0]);
+    assert_eq!(world.start().rehearse(), Ok(()));
+}
+
+#[test]
+fn woken_branch_of_an_older_flow_keeps_its_place_after_a_result_at_hand() {
+    let (mut world, mut attempt) = start("unlock_middle", ());
+    for call in [1, 0] {
+        answer(&mut world, &mut attempt, call);
+    }
+    world.drive(&mut attempt, u32::MAX);
+    assert_eq!(arguments(&world), [0, 1, 0, 2]);
+    assert_eq!(world.start().rehearse(), Ok(()));
+}
+
+/// Answers the open calls in a mixed order, each with a new budget of the task. Then replays with a single budget.
+async fn run_and_replay(mut world: World) -> World {
+    let mut attempt = world.start();
+    let mut answered = 0;
+    let mut open = Vec::new();
+    while let Ended::Waiting(_) = world.drive(&mut attempt, u32::MAX) {
+        open.extend(answered + open.len()..world.calls.len());
+        let call = open.swap_remove(answered * 7 % open.len());
+        answer(&mut world, &mut attempt, u32::try_from(call).unwrap());
+        answered += 1;
+        tokio::task::yield_now().await;
+    }
+    assert!(world.outcome.is_some());
+    assert_eq!(world.run(), Ended::Done);
+    world
+}
+
+#[tokio::test]
+async fn join_with_a_semaphore_beyond_the_budget_of_its_task_replays() {
+    for permits in [8, 140] {
+        let world = run_and_replay(world_of_woken_branches("with_semaphore", permits)).await;
+        assert_eq!(outcome::<Vec<u32>>(&world), Vec::from_iter(0..ITEMS));
+    }
+}
+
+#[tokio::test]
+async fn pipeline_with_a_channel_beyond_the_budget_of_its_task_replays() {
+    let world = run_and_replay(world_of_woken_branches("with_channel", ())).await;
+    assert_eq!(world.calls.len(), (ITEMS + ITEMS / 3) as usize);
+}
+
+#[test]
+fn action_that_a_result_has_skipped_continues_in_its_combinator() {
+    let mut world = world_of_woken_branches("step_after_signal", ());
+    let mut attempt = world.start();
+    assert_eq!(world.drive(&mut attempt, u32::MAX), Ended::Busy);
+    signal(&mut world, &mut attempt, "go");
+    assert_eq!(world.drive(&mut attempt, u32::MAX), Ended::Done);
+}
+
+#[tokio::test]
+async fn code_that_always_yields_still_receives_its_result() {
+    for handler in ["restless", "beside_busy_step"] {
+        let mut world = world_of_woken_branches(handler, ());
+        let mut attempt = world.start();
+        world.drive(&mut attempt, u32::MAX);
+        signal(&mut world, &mut attempt, "go");
+        assert_eq!(world.drive(&mut attempt, u32::MAX), Ended::Done, "{handler}");
+    }
+}
+
+/// Grants one permit at a time, and returns the polls of each step.
+fn polls_of_limited_steps(count: u32) -> u32 {
+    POLLS.set(0);
+    let mut attempt = World::new::<Fan>("limited", json(count)).start();
+    let mut requests = VecDeque::new();
+    while let Progress::Pending { messages, .. } = attempt.poll(&mut Context::from_waker(Waker::noop())) {
+        if messages.is_empty() {
+            let payload = requests.pop_front().unwrap();
+            attempt.notify(0, JournalRow::new(RawMessage { code: Code::STEP_PERMITTED, payload }, Millis(0)));
+        } else {
+            let asked = messages.into_iter().filter(|message| message.code == Code::STEP_PERMIT);
+            requests.extend(asked.map(|message| message.payload));
+            attempt.committed();
+        }
+    }
+    assert!(requests.is_empty());
+    POLLS.take() / count
+}
+
+#[test]
+fn permit_in_a_wide_join_polls_only_the_steps_with_claims() {
+    let claiming_steps = 128;
+    let polls = polls_of_limited_steps(800);
+    assert!(polls < 4 * claiming_steps, "{polls} polls");
 }
 
 fn world_of_steps(handler: &str, input: impl Serialize) -> World {

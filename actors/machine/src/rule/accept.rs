@@ -371,14 +371,23 @@ pub(super) fn input_entry(txn: &Txn<'_>, invoke: &Invoke, target: &Target) -> Jo
     let payload = input.encode_with_headers(&invoke.headers);
     let mut entry = JournalRow::new(RawMessage { code: Code::INPUT, payload }, txn.now());
     // Only native flows have a token.
-    if !input.awakeable_token.is_empty() && txn.has_level(history::STEP_RANDOM) {
-        entry.set_step_random();
+    if !input.awakeable_token.is_empty() {
+        mark_native_input(txn, &mut entry);
     }
     if !invoke.restarted_from.is_empty() && target.form() == Form::Flow && txn.has_level(history::RESTART_ORIGINS) {
         let origin = RestartOrigin { repeats: invoke.restarted_from.clone(), copied: 1, begun_by: Bytes::new() };
         entry.payload = [&entry.payload[..], &origin.encode_to_vec()].concat().into();
     }
     entry
+}
+
+/// Records the rules that every attempt of a native flow follows, even after the feature level has risen.
+pub(crate) fn mark_native_input(txn: &Txn<'_>, input: &mut JournalRow) {
+    if txn.has_level(level::WOKEN_BRANCHES) {
+        input.set_woken_branches();
+    } else if txn.has_level(history::STEP_RANDOM) {
+        input.set_step_random();
+    }
 }
 
 fn record_with(

@@ -706,7 +706,7 @@ pub struct JournalRow {
     #[prost(uint64, tag = "3")]
     pub appended_at: u64,
     /// For a step's result, the time its code ran, in ms, if the host reported it. An input has no duration, and stores
-    /// [`JournalRow::has_step_random`] here.
+    /// [`JournalRow::has_step_random`] and [`JournalRow::continues_woken_branches`] here.
     #[prost(uint32, tag = "4")]
     pub took_ms: u32,
 }
@@ -726,6 +726,17 @@ impl JournalRow {
     /// Call it only on an input, before the flow's first attempt.
     pub fn set_step_random(&mut self) {
         self.took_ms = 1;
+    }
+
+    /// Returns whether this input belongs to a flow that was accepted at or above [`crate::level::WOKEN_BRANCHES`].
+    #[must_use]
+    pub fn continues_woken_branches(&self) -> bool {
+        self.took_ms >= 2
+    }
+
+    /// Like [`JournalRow::set_step_random`], which it includes.
+    pub fn set_woken_branches(&mut self) {
+        self.took_ms = 2;
     }
 
     #[must_use]

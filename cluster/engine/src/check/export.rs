@@ -407,7 +407,7 @@ fn journal(view: &dyn RawView, id: InvocationId) -> Result<Option<Vec<JournalRow
         let Some((part, after)) = abide_inspect::recording(view, id, from)? else { return Ok(None) };
         for entry in part.journal {
             bytes += entry.payload.0.len();
-            journal.push(JournalRow { code: entry.code, payload: entry.payload.0.into(), ..JournalRow::default() });
+            journal.push(abide_inspect::recorded_row(entry));
         }
         if bytes > JOURNAL_BYTES_MAX {
             return Ok(None);

@@ -7,7 +7,6 @@ use abide_api::{RecordedEntry, Recording};
 use abide_model::command::Access;
 use abide_model::id::{InvocationId, Millis};
 use abide_model::protocol::Code;
-use abide_model::table::JournalRow;
 use abide_sdk::Registry;
 use abide_sdk::host::{Attempt, AttemptStart, Clock, Executable};
 
@@ -47,18 +46,13 @@ pub(crate) fn attempt(code: &Arc<dyn Executable>, recording: &Recording, now: Mi
     let Recording { id, handler, key, state, journal, .. } = recording;
     let handlers = &code.descriptor().handlers;
     let number = handlers.iter().position(|known| known.name == *handler).ok_or("there is no such handler")?;
-    let row = |entry: &RecordedEntry| JournalRow {
-        code: entry.code,
-        payload: entry.payload.0.clone().into(),
-        ..JournalRow::default()
-    };
     let start = AttemptStart {
         key: key.clone(),
         shared: handlers[number].access == Access::Shared,
         fields: state.iter().map(|(field, value)| (field.clone(), value.0.clone().into())).collect(),
         ..AttemptStart::new(
             id.parse::<InvocationId>().map_err(|error| error.to_string())?,
-            journal.iter().map(row).collect(),
+            journal.iter().cloned().map(abide_inspect::recorded_row).collect(),
             Rc::new(StoppedClock(now)),
         )
     };

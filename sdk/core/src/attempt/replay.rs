@@ -47,6 +47,7 @@ mod step_code;
 mod steps;
 mod surroundings;
 mod unpolled;
+mod wakes;
 mod withdrawals;
 
 use std::cell::RefCell;
@@ -108,6 +109,8 @@ pub(crate) use step_code::StepExecution;
 use step_code::StepOccurrences;
 use steps::StepStarts;
 pub(crate) use surroundings::Surroundings;
+pub(super) use wakes::PollPurpose;
+use wakes::Wakes;
 
 /// Checks that a body decodes as the type that an awakeable expects.
 pub(crate) type BodyCheck = fn(&[u8]) -> Result<(), String>;
@@ -130,6 +133,8 @@ pub(crate) struct FlowFacts {
     has_drawn: bool,
     /// Whether each step has its own generator. The steps of older flows share `random`.
     has_step_random: bool,
+    /// See [`JournalRow::continues_woken_branches`].
+    continues_woken_branches: bool,
     /// Whether promises are available.
     pub(crate) workflow: bool,
     /// Answers queries. An attempt outside of a host has none.
@@ -155,6 +160,7 @@ pub(crate) struct Replay {
     results: PendingResults,
     handled: HandledResults,
     ops: Operations,
+    wakes: Wakes,
     outgoing: Outgoing,
     state: StateTracker,
     /// The value that the handler runs on.
@@ -216,6 +222,7 @@ impl Replay {
             is_seed_withheld: input.random_secret == Input::WITHHELD_SECRET,
             has_drawn: false,
             has_step_random: start.journal[0].has_step_random(),
+            continues_woken_branches: start.journal[0].continues_woken_branches(),
             workflow: kind == Kind::Workflow,
             queries: start.queries,
             shared: start.shared,
@@ -228,6 +235,7 @@ impl Replay {
             results: PendingResults::default(),
             handled: HandledResults::default(),
             ops: Operations::new(),
+            wakes: Wakes::new(),
             outgoing: Outgoing::default(),
             state: StateTracker::new(start.fields, start.state_bytes_max),
             object: None,
@@ -487,7 +495,7 @@ impl Replay {
 
     /// Returns whether to poll once more before [`Replay::stuck_in_replay`] judges the code.
     ///
-    /// A branch may have woken an earlier one, for example by releasing a lock. Only the next poll continues that branch.
+    /// A flow without [`JournalRow::continues_woken_branches`] may have a woken branch left, which only a poll continues.
     pub(super) fn probe_stuck_replay(&mut self) -> bool {
         if !self.is_replaying() || !self.ops.is_blocked() {
             return false;
@@ -503,10 +511,6 @@ impl Replay {
         }
         self.drop_passed_acquires();
         self.journal.mismatch(mismatch::waits_instead).map(|failure| self.explain(failure))
-    }
-
-    pub(super) fn polled_by(&mut self, waker: &Waker) {
-        self.ops.polled_by(waker);
     }
 
     fn begin(&mut self, on: NotificationId, kind: OpKind) -> OpId {

@@ -196,9 +196,8 @@ where
                         return self.finish(result);
                     }
                     if !self.runner.is_stopped(&begun) {
-                        let entered = self.runner.enter();
-                        let polled = action.as_mut().poll(cx);
-                        drop(entered);
+                        let polled =
+                            self.runner.enter_poll(&begun).map_or(Poll::Pending, |_entered| action.as_mut().poll(cx));
                         let Poll::Ready(result) = polled else {
                             self.runner.note_pending();
                             self.state = StepState::Running { begun, since, action, _running };

@@ -117,7 +117,7 @@ impl StepRunner {
             Some(limits) => limits.may_run(begun.op, begun.completion),
         };
         if !may_start {
-            self.replay.borrow_mut().note_unstarted(begun.op);
+            self.replay.borrow_mut().note_unstarted(begun.op, begun.completion);
         }
         may_start
     }
@@ -142,6 +142,12 @@ impl StepRunner {
         replay.swap_step(&mut self.execution);
         drop(replay);
         EnteredStep { replay: &self.replay, outer: &mut self.execution, _observed: observe(invocation, &self.name) }
+    }
+
+    /// Like [`StepRunner::enter`], for a poll of the action. Returns `None` if that must wait for a later poll of the flow.
+    pub(super) fn enter_poll(&mut self, begun: &Begun) -> Option<EnteredStep<'_>> {
+        let is_skipped = self.replay.borrow_mut().skips_action(begun.completion);
+        (!is_skipped).then(|| self.enter())
     }
 
     pub(super) fn is_stopped(&self, begun: &Begun) -> bool {

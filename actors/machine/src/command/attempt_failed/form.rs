@@ -22,7 +22,7 @@ use bytes::Bytes;
 
 use crate::history;
 use crate::rule::complete::{self, EndCause, Record};
-use crate::rule::{call_cycle, mailbox, signal, start};
+use crate::rule::{accept, call_cycle, mailbox, signal, start};
 use crate::txn::Txn;
 
 /// Returns whether the journal has only the input, and signals that arrived before the start.
@@ -117,9 +117,7 @@ fn add_token(txn: &mut Txn<'_>, id: InvocationId, token: &Bytes) -> Result<u64, 
     let input = entry.message().decode::<Input>()?;
     if input.awakeable_token.is_empty() && !token.is_empty() {
         entry.payload = RawMessage::new(Code::INPUT, &Input { awakeable_token: token.clone(), ..input }).payload;
-        if txn.has_level(crate::history::STEP_RANDOM) {
-            entry.set_step_random();
-        }
+        accept::mark_native_input(txn, &mut entry);
         txn.put::<Journals>(&(id, 0), &entry);
     }
     Ok(journal_entry_bytes(&entry.payload))

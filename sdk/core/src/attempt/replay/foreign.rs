@@ -40,7 +40,7 @@ impl Attempt {
         replay.mistakes.may_poll_foreign_future = false;
         if matches!(&progress, Progress::Pending { messages, waiting: Some(()) } if messages.is_empty()) {
             // A combinator such as `FuturesUnordered` holds a clone for its operations, and drops it when one wakes.
-            // An operation holds one if a combinator wraps the waker, or if `Waker::will_wake` misses a match.
+            // An operation holds one if a combinator wraps the waker.
             let has_other_wakers = replay.ops.wake_all();
             let has_foreign_future = Arc::strong_count(&counted) > 1;
             replay.mistakes.may_poll_foreign_future = has_foreign_future || has_other_wakers;

@@ -184,11 +184,8 @@ impl Operations {
         self.next_op
     }
 
-    pub(super) fn polled_by(&mut self, waker: &Waker) {
-        match &mut self.top {
-            Some(top) => top.clone_from(waker),
-            None => self.top = Some(waker.clone()),
-        }
+    pub(super) fn polled_by(&mut self, waker: Waker) {
+        self.top = Some(waker);
     }
 
     /// Begins an operation. `staged_count` is the number of commands that the code has issued.
@@ -304,7 +301,7 @@ impl Operations {
         // Two branches may await the same id, and the operation keeps only one waker.
         self.waker_losses += u64::from(op.waker.as_ref().is_some_and(|earlier| earlier.data() != waker.data()));
         // The attempt polls its whole future after each reveal; only inner executors need to be woken.
-        op.waker = self.top.as_ref().is_none_or(|top| !top.will_wake(waker)).then(|| waker.clone());
+        op.waker = self.top.as_ref().is_none_or(|top| top.data() != waker.data()).then(|| waker.clone());
         None
     }
 
@@ -461,6 +458,13 @@ impl Operations {
     /// Wakes the steps inside combinators that poll only woken children, such as `FuturesUnordered`.
     pub(super) fn wake_steps(&self) {
         for waker in self.ops.values().filter(|op| op.kind == OpKind::Step).filter_map(|op| op.waker.as_ref()) {
+            waker.wake_by_ref();
+        }
+    }
+
+    /// Like [`Operations::wake_steps`], for the step with this completion id.
+    pub(super) fn wake_step(&self, completion: u32) {
+        if let Some(waker) = self.op_on(&NotificationId::Completion(completion)).and_then(|op| op.waker.as_ref()) {
             waker.wake_by_ref();
         }
     }

@@ -1,6 +1,6 @@
 //! The permits of steps with limits. They are not journaled and never reach the code, so they cannot affect a replay.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use abide_model::error::INVALID_REQUEST;
 use abide_model::limits::{LIMIT_PERMITS_MAX, LIMITS_PER_STEP_MAX, PERMITS_PER_INVOCATION_MAX};
@@ -24,6 +24,9 @@ pub(super) struct StepPermits {
     /// suspension. It may then be for the limit of an earlier release.
     granted: BTreeMap<(u32, u32), LimitSpec>,
     has_requested: bool,
+    /// The completion ids of the steps beyond [`CLAIMING_STEPS_MAX`]. They may be thousands, so only a free slot or a
+    /// permit of their own wakes them.
+    queued: BTreeSet<u32>,
     /// The failures of the steps whose limits are refused, by completion id.
     refused: BTreeMap<u32, Failure>,
     pub(super) polls: StepPolls,
@@ -40,6 +43,14 @@ impl StepPermits {
         let may_hold_permit = !self.has_requested;
         let fills_last_slot = self.requested.len() >= CLAIMING_STEPS_MAX && self.requested.contains_key(&completion);
         holds_permit || may_hold_permit || fills_last_slot
+    }
+
+    pub(super) fn is_queued(&self, completion: u32) -> bool {
+        self.queued.contains(&completion)
+    }
+
+    pub(super) fn has_slot_for_queued(&self) -> bool {
+        !self.queued.is_empty() && self.requested.len() < CLAIMING_STEPS_MAX
     }
 
     /// Returns the failure of a step whose limits need no request to be refused.
@@ -66,6 +77,7 @@ impl Replay {
         if self.failure.is_some() || self.is_barred(op) || self.has_known_result(op) || self.defer_step(op) {
             return None;
         }
+        self.permits.queued.remove(&completion);
         self.permits.polls.set_polled(completion);
         if let Some(fault) = StepPermits::fault(limits) {
             self.permits.refused.insert(completion, fault);
@@ -76,11 +88,14 @@ impl Replay {
         let missing =
             (0..).zip(limits).find(|(index, limit)| self.permits.granted.get(&(completion, *index)) != Some(*limit));
         let Some((index, limit)) = missing else { return Some(self.may_run(op, StartCondition::Durable)) };
-        let waits = match self.permits.requested.get(&completion) {
-            Some(requested) => *requested == index,
-            // A step that holds a permit from an earlier attempt must not wait behind steps that need it.
-            None => index == 0 && self.permits.requested.len() >= CLAIMING_STEPS_MAX,
-        };
+        let requested = self.permits.requested.get(&completion).copied();
+        // A step that holds a permit from an earlier attempt must not wait behind steps that need it.
+        if requested.is_none() && index == 0 && self.permits.requested.len() >= CLAIMING_STEPS_MAX {
+            self.permits.queued.insert(completion);
+            self.permits.polls.set_queued(completion);
+            return Some(false);
+        }
+        let waits = requested == Some(index);
         if !waits && self.steps.is_starting() && self.is_quiet() {
             self.permits.polls.set_claiming(completion);
             self.permits.requested.insert(completion, index);
@@ -98,7 +113,7 @@ impl Replay {
     pub(super) fn step_permitted(&mut self, message: &RawMessage) {
         if let Ok(StepRefusal { completion, failure: Some(failure) }) = message.decode() {
             self.permits.refused.insert(completion, failure);
-            return self.ops.wake_steps();
+            return self.ops.wake_step(completion);
         }
         let Ok(PermitRequest { completion, index, limit, .. }) = message.decode() else { return };
         if self.permits.polls.is_withdrawn(completion) {
@@ -108,7 +123,20 @@ impl Replay {
         // The request that is in flight may end this claim. Otherwise, a later request finds it again.
         if self.permits.requested.get(&completion).is_none_or(|requested| index <= *requested) {
             self.permits.granted.insert((completion, index), limit);
-            self.ops.wake_steps();
+            self.ops.wake_step(completion);
+        }
+        // The probe must find this permit if the code no longer polls its step.
+        if self.permits.queued.remove(&completion) {
+            self.permits.polls.set_polled(completion);
+        }
+    }
+
+    /// Wakes the oldest queued steps, one for each free slot. A step that the code does not poll leaves its slot to the
+    /// next call.
+    pub(super) fn wake_queued_steps(&mut self) {
+        for _ in self.permits.requested.len()..CLAIMING_STEPS_MAX {
+            let Some(completion) = self.permits.queued.pop_first() else { return };
+            self.ops.wake_step(completion);
         }
     }
 
@@ -118,6 +146,7 @@ impl Replay {
         if !rates_only {
             self.forget_claims(completion);
             self.permits.refused.remove(&completion);
+            self.permits.queued.remove(&completion);
             self.permits.polls.forget(completion);
         }
     }
@@ -130,10 +159,6 @@ impl Replay {
     }
 
     fn forget_claims(&mut self, completion: u32) {
-        // A step that waits in the attempt may request its permits now.
-        if self.permits.requested.len() >= CLAIMING_STEPS_MAX {
-            self.steps.request_start();
-        }
         self.permits.requested.remove(&completion);
         self.permits.granted.retain(|(granted, _), _| *granted != completion);
     }

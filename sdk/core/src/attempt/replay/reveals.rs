@@ -113,7 +113,7 @@ impl Replay {
 
     /// Returns whether [`Replay::waiting`] has a value. It lists the awaited results only if some may not count.
     pub(in crate::attempt) fn only_waits(&self) -> bool {
-        if self.results.has_cancel() || self.permits.polls.has_steps() {
+        if self.results.has_cancel() || self.permits.polls.has_unpolled() {
             return self.waiting().is_some();
         }
         !self.has_local_work() && self.ops.is_blocked()

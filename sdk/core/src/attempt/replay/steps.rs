@@ -140,8 +140,10 @@ impl Replay {
     }
 
     /// Records that step `op` could not start in this poll, so that the next poll for starts reaches it.
-    pub(crate) fn note_unstarted(&mut self, op: OpId) {
-        self.ops.note_unstarted(op);
+    pub(crate) fn note_unstarted(&mut self, op: OpId, completion: u32) {
+        if !self.permits.is_queued(completion) {
+            self.ops.note_unstarted(op);
+        }
     }
 
     /// Makes the next step wait until all earlier commands are durable, also in a handler with `eager_steps`.
@@ -219,6 +221,7 @@ impl Replay {
         self.release_due_steps();
         self.postponed.has_left_running_steps = self.has_left_running_steps();
         self.steps.blocked |= self.postponed.has_any && self.postponed.has_left_running_steps && !self.must_end_now();
+        self.steps.blocked |= self.permits.has_slot_for_queued();
         let can_start = self.steps.blocked && (self.is_quiet() || self.steps.has_eager && self.may_start_early());
         self.steps.starting = can_start && !self.observation.is_rehearsal();
         if self.steps.starting {
@@ -228,6 +231,7 @@ impl Replay {
             if std::mem::take(&mut self.postponed.has_any) {
                 self.ops.wake_steps();
             }
+            self.wake_queued_steps();
             self.ops.wake_unstarted_steps();
         }
         self.steps.starting

@@ -2,7 +2,7 @@
 //! loop.
 //!
 //! Such a step cannot use its permit, and the flow itself may need it. Combinators poll only the children that were
-//! woken, so a probe wakes all steps and notes which of them the next poll reaches.
+//! woken, so a probe wakes the steps that may have claims, and notes which of them the next poll reaches.
 //!
 //! A step that has not started returns its permits at once, and requests them again when it is polled. A running step
 //! keeps them, because its request may be in flight. It no longer prevents the suspension, which drops it.
@@ -45,8 +45,8 @@ impl StepPolls {
         self.is_probed = false;
     }
 
-    pub(super) fn has_steps(&self) -> bool {
-        !self.steps.is_empty()
+    pub(super) fn has_unpolled(&self) -> bool {
+        self.steps.values().any(|step| !step.is_polled)
     }
 
     pub(super) fn set_polled(&mut self, completion: u32) {
@@ -59,6 +59,13 @@ impl StepPolls {
 
     pub(super) fn set_claiming(&mut self, completion: u32) {
         self.steps.insert(completion, LimitedStep { phase: StepPhase::Claiming, is_polled: true });
+    }
+
+    /// Leaves a step without claims out of the probes. A withdrawn one stays, because its grant may be in flight.
+    pub(super) fn set_queued(&mut self, completion: u32) {
+        if !self.is_withdrawn(completion) {
+            self.forget(completion);
+        }
     }
 
     pub(super) fn forget(&mut self, completion: u32) {
@@ -103,7 +110,8 @@ impl Replay {
         if !std::mem::replace(&mut polls.is_probed, true) {
             polls.polled_running = false;
             polls.steps.values_mut().for_each(|step| step.is_polled = false);
-            self.ops.wake_steps();
+            let limited = polls.steps.keys().copied();
+            limited.chain(self.steps.running_ids()).for_each(|completion| self.ops.wake_step(completion));
             return true;
         }
         let steps = self.permits.polls.steps.iter();
